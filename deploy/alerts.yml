@@ -18,7 +18,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No node is ready for clients. Start the nodes that are down. For the others, dht status says what they wait for."
+          summary: "No node is ready for clients. Start the nodes that are down. 'dht status' says why the running nodes are not ready."
       - alert: DHTKeysUnavailable
         expr: max by (job) (dht_partitions_unserved and dht_ready == 1) > 0
         for: 1m
@@ -54,7 +54,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of all {{ $labels.kind }}s take longer than half a second. 'dht top' shows what they wait for."
+          summary: "{{ $value | humanizePercentage }} of all {{ $labels.kind }}s take longer than half a second. 'dht top' shows what they are waiting for."
       - alert: DHTNodeSlow
         expr: dht_slow == 1
         for: 5m
@@ -80,21 +80,21 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions wait for a replica, because no node has room above its repair reserve. Add a node, free space or delete keys."
+          summary: "{{ $value }} partitions cannot get a new replica, because no eligible node has free space beyond its repair reserve. Add a node, free space or delete keys."
       - alert: DHTLossWouldNotFit
         # Only the Raft leader reports this metric. last_over_time covers the gap during an election.
         expr: max by (job, lost) (last_over_time(dht_repair_shortfall_bytes[5m])) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "If a {{ $labels.lost }} is lost, the others lack {{ $value | humanize1024 }}B to rebuild its replicas. Add a node, free space or delete keys."
+          summary: "If a {{ $labels.lost }} is lost, the remaining nodes will need {{ $value | humanize1024 }}B more space to rebuild its replicas. Add a node, free space or delete keys."
       - alert: DHTNodeNotReady
         # A node that has just joined, or was away for long, is not ready until all its replicas are in sync.
         expr: dht_ready == 0 unless delta(dht_copies_to_get[15m]) < 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} runs, but is not ready. Its /readyz says why."
+          summary: "{{ $labels.instance }} is running, but is not ready. Its /readyz says why."
       - alert: DHTDiskFillsUp
         # Six hours show the trend, and the last hour shows that it continues. A node that receives replicas is
         # excluded, because that growth is temporary.
@@ -111,12 +111,12 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The next restore point is overdue. Read the log of dht backup. dht status names the repository. If you have ended that backup or moved it to another folder, run dht status --clear-backup REPOSITORY"
+          summary: "The next restore point is overdue. 'dht status' names the repository, and the log of 'dht backup' says why. If you stopped or moved that backup on purpose, run 'dht status --clear-backup REPOSITORY'."
       - alert: DHTDiskDamages
         expr: increase(dht_copies_found_damaged_total[1d]) > 0 or dht_damage_irreparable == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} found corrupt data. Check its disk. Read dht status before you restart it: a node that cannot repair the damage may not start again. Keep its data until the cluster is healthy."
+          summary: "{{ $labels.instance }} found corrupt data. Check its disk. Check 'dht status' before you restart the node, because a node that cannot repair the corruption may not start again. Keep its data until the cluster is healthy."
       - alert: DHTReplicasDiffer
         expr: dht_differing_keys > 0
         labels: {severity: critical}
@@ -131,13 +131,13 @@ groups:
         expr: dht_certificate_days_left < 14
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} for {{ $labels.for }} expires in {{ $value | humanize }} days."
+          summary: "A certificate or CA ({{ $labels.for }}) on {{ $labels.instance }} expires in {{ $value | humanize }} days."
       - alert: DHTFileUnusable
         expr: dht_file_unusable == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its {{ $labels.file }} file, or a line of it. 'dht status' names it, and its log says why."
+          summary: "{{ $labels.instance }} cannot use all or part of its {{ $labels.file }} file. 'dht status' names the file and line, and the node's log says why."
       - alert: DHTSettingsDiffer
         # Nodes differ during every rolling change, so wait an hour. last_over_time covers a change of the Raft leader.
         expr: max by (job, setting) (last_over_time(dht_setting_differs[5m])) == 1

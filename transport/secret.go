@@ -31,7 +31,7 @@ const (
 var errShortSecret = fmt.Errorf("a secret needs at least %d bytes: make one with \"openssl rand -hex 16\", "+
 	"and give the same to all nodes", minSecretLen)
 
-var errTruncatedSecret = errors.New("the line is only the beginning of a former secret, so that secret still counts: " +
+var errTruncatedSecret = errors.New("the line looks like a truncated copy of the previous secret, so that secret stays in use: " +
 	"complete the line, or end it with a newline")
 
 // secretFile parses the successive versions of one file of secrets. It guards against a reload in mid-write: the

@@ -156,7 +156,7 @@ func (a *acl) add(t *token, credential string) error {
 		if !maps.EqualFunc(other.permissions, t.permissions, slices.Equal) {
 			other.permissions = nil
 		}
-		return errors.New("another line is for the same clients")
+		return errors.New("an earlier line is for the same token, certificate name or anonymous clients")
 	}
 
 	switch credential {
@@ -227,7 +227,7 @@ func (t *token) intersect(other *token) (narrowed bool) {
 func (a *acl) warnOfEmptyToken(logger *slog.Logger, path string) {
 	empty := sha256.Sum256(nil)
 	if t := a.tokens[[8]byte(empty[:])]; t != nil {
-		logger.Warn(`a line of the tokens file has the hash of an empty token, and lets no client in: replace it with "dht token NAME"`,
+		logger.Warn(`a line of the tokens file has the hash of an empty token, which is never accepted: replace it with "dht token NAME"`,
 			"file", path, "name", t.name)
 	}
 }
@@ -267,7 +267,7 @@ func NewToken(name string, permissions []string) (text, line string, err error) 
 
 	parsed, err := parseACL([]reload.File{{Path: "this line", Text: []byte(line)}}, nil)
 	if got := parsed.tokens[[8]byte(hash[:])]; err != nil || !reflect.DeepEqual(got, want) {
-		return "", "", fmt.Errorf("the name %q would not be read as it is written: a name has no '#'", name)
+		return "", "", fmt.Errorf("invalid name %q: a name cannot contain '#', which starts a comment in the tokens file", name)
 	}
 	return text, line, nil
 }

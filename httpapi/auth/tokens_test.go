@@ -51,7 +51,7 @@ func TestTokensFileErrorsNameTheLine(t *testing.T) {
 		"web " + hash + " metrics:a": `unknown permission "metrics:a"`,
 		"web " + hash + " read:%zz":  "read:%zz: the prefix is not percent-encoded",
 		"a:b " + hash + " read:":     "has a ':'",
-		"a " + hash + " read:\nb " + hash + " write:": "line 2: another line is for the same clients",
+		"a " + hash + " read:\nb " + hash + " write:": "line 2: an earlier line is for the same token, certificate name or anonymous clients",
 	} {
 		if _, err := auth.OpenAccess(auth.AccessConfig{Tokens: writeTokens(t, text)}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", text, err, want)

@@ -60,8 +60,8 @@ const findTimeout = 2 * time.Second
 func unreachableReason(ctx context.Context, mbr *member.Member, c *remoteCluster) string {
 	contacted, advertised := c.addresses[0], c.address()
 	if c.CallbackError != "" {
-		return fmt.Sprintf("%s does not reach this node at its own address %s (%s): "+
-			"say with --host or --advertise where others reach it", contacted, mbr.JoinRPC.Address, c.CallbackError)
+		return fmt.Sprintf("%s cannot connect to this node's own address %s (%s): "+
+			"set --host or --advertise to an address that other nodes can reach", contacted, mbr.JoinRPC.Address, c.CallbackError)
 	}
 
 	if advertised == contacted {
@@ -69,7 +69,7 @@ func unreachableReason(ctx context.Context, mbr *member.Member, c *remoteCluster
 	}
 	if reason := mbr.JoinRPC.CheckReachable(ctx, c.Node, advertised); reason != "" {
 		return fmt.Sprintf("%s at %s advertises the address %s, which this node cannot reach (%s): "+
-			"start %[1]s again, and say with --host or --advertise where others reach it", c.Name, contacted, advertised, reason)
+			"restart %[1]s with a --host or --advertise address that other nodes can reach", c.Name, contacted, advertised, reason)
 	}
 	return ""
 }
@@ -166,9 +166,9 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 		return nil, false, errSelfJoin
 	}
 	if self {
-		failures = append(failures, "and the node itself, which cannot join itself")
+		failures = append(failures, "one address is this node's own")
 	}
-	return nil, retry, fmt.Errorf("%w: no node of the list can be joined: %s",
+	return nil, retry, fmt.Errorf("%w: cannot join any of the given nodes: %s",
 		partition.ErrUnavailable, strings.Join(failures, "; "))
 }
 

@@ -135,7 +135,7 @@ func TestLeaveStalledByCorruptionReportsTheCause(t *testing.T) {
 
 		c.awaitNotReady("a", admin.ErrLeaveStalled.Error())
 		expectWords(t, c.node("a").Ready(), "damaged", "dht leave --cancel a")
-		if reasons := c.status("b").Reasons; !strings.Contains(fmt.Sprint(reasons), "1 damaged replica") {
+		if reasons := c.status("b").Reasons; !strings.Contains(fmt.Sprint(reasons), "1 corrupt replica") {
 			t.Errorf("the leave hides the damage: %q", reasons)
 		}
 		errIs(t, cancelLeave(c.node("a")), nil)
@@ -223,7 +223,7 @@ func TestNodeKeepsServingAndReportsIrreparableCorruption(t *testing.T) {
 
 		m.expectCluster(values, m.names...)
 		c.expectDamageMetrics("a", 1)
-		const want = "a has a damaged file that it cannot repair, and may not start again"
+		const want = "a has a corrupt file that it cannot repair, and may not start again"
 		if reasons := fmt.Sprint(c.status("b").Reasons); !strings.Contains(reasons, want) {
 			t.Errorf("the status says %s", reasons)
 		}

@@ -121,7 +121,7 @@ func TestConsoleReportsSlowNode(t *testing.T) {
 
 	p := chromium.OpenPage(t, "http://"+nodes[0].Address())
 	p.Await("#peers", "up, sick (pauses)")
-	p.Await("body", "peer3 pauses again and again")
+	p.Await("body", "peer3 pauses repeatedly")
 	p.Await("body", "look at its CPU limit")
 }
 

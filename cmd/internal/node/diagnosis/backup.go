@@ -53,6 +53,7 @@ func Backup(last fsm.LastBackup, schedules []fsm.BackupSchedule) *status.Backup 
 			remedy += " " + shell.Quote(r.Name)
 		}
 	}
-	b.Summary = "backups are overdue: " + b.Summary + "; read the log of dht backup, or if you have ended it on purpose: " + remedy
+	b.Summary = "backups are overdue: " + b.Summary + "; check the log of dht backup; " +
+		"if you stopped that backup on purpose, clear this warning: " + remedy
 	return b
 }

@@ -19,7 +19,7 @@ func (s *evaluation) noteContention() {
 	for _, k := range s.Usage.HotKeys {
 		symptom := contentionOf(k)
 		if symptom != "" {
-			s.Notes = append(s.Notes, fmt.Sprintf("the key %s is contended: %s; let fewer clients write it at once, or split it",
+			s.Notes = append(s.Notes, fmt.Sprintf("the key %s is contended: %s; let fewer clients write it at once, or split it into several keys",
 				quoteKey(k.Key+string(k.Key64)), symptom))
 			return
 		}
@@ -29,9 +29,9 @@ func (s *evaluation) noteContention() {
 func contentionOf(k kv.HotKey) string {
 	switch {
 	case k.Conflicts >= max(minConflictRate, minConflictShare*k.Rate):
-		return fmt.Sprintf("in the last minute, %.0f writes or transactions a second failed their condition on it", k.Conflicts)
+		return fmt.Sprintf("in the last minute, %.0f writes or transactions per second failed because of a condition on this key", k.Conflicts)
 	case k.Waiting > 0:
-		return fmt.Sprintf("transactions lock it in turn, and %d requests wait", k.Waiting)
+		return fmt.Sprintf("%d requests are waiting for transactions to unlock it", k.Waiting)
 	}
 	return ""
 }

@@ -17,7 +17,7 @@ func (s *evaluation) countIrreparable() (partitions int) {
 
 // corruptionSummary describes the effect of irreparable partitions on clients.
 func (s *evaluation) corruptionSummary() string {
-	return s.partitionsPhrase(s.countIrreparable(), "is", "are") + " damaged, so some keys may be unreadable"
+	return s.partitionsPhrase(s.countIrreparable(), "is", "are") + " corrupt, so some keys may be unreadable"
 }
 
 func isBlockedByCorruption(n status.NodeStatus) bool {
@@ -28,16 +28,16 @@ func isBlockedByCorruption(n status.NodeStatus) bool {
 func (s *evaluation) reportIrreparable(node *status.NodeStatus) {
 	if node.Irreparable > 0 {
 		s.addReason("%s has %s that no other node can repair: its log names the file; "+
-			"restart it if that was a read error; to salvage the data, see dht join --help",
-			node.Name, english.Count(node.Irreparable, "damaged replica", "damaged replicas"))
+			"if the log shows a read error, restart the node; to salvage the data, see dht join --help",
+			node.Name, english.Count(node.Irreparable, "corrupt replica", "corrupt replicas"))
 	}
 
-	const advice = "its log names the file; take a backup, start the nodes that are down or add one, " +
-		"and then restart it; if the damage stays, replace its disk, and keep the old disk until the cluster is healthy"
+	const advice = "its log names the file; take a backup, and start any nodes that are down or add a node; " +
+		"then restart the corrupt node; if the corruption remains, replace its disk, and keep the old disk until the cluster is healthy"
 	switch node.FileDamage {
 	case status.DamageBlocksWrites:
-		s.addReason("%s takes no new values, because a damaged file blocks its store: %s", node.Name, advice)
+		s.addReason("%s takes no new values, because a corrupt file blocks its store: %s", node.Name, advice)
 	case status.DamageIsPermanent:
-		s.addReason("%s has a damaged file that it cannot repair, and may not start again: %s", node.Name, advice)
+		s.addReason("%s has a corrupt file that it cannot repair, and may not start again: %s", node.Name, advice)
 	}
 }

@@ -161,7 +161,8 @@ func (s *evaluation) noteMergeConflicts() {
 		}
 		c := node.Conflicts
 		s.Notes = append(s.Notes, fmt.Sprintf("%s merged its own data into the cluster at %s, and the later write of each key won: "+
-			"it replaced %d of the cluster's values, and dropped %d of its own; --bootstrap-expect keeps a node from serving alone",
+			"it replaced %d of the cluster's values, and dropped %d of its own; "+
+			"use --bootstrap-expect, so that a node accepts no writes before it has joined",
 			node.Name, c.At.UTC().Format(time.RFC3339), c.Replaced, c.Dropped))
 	}
 }

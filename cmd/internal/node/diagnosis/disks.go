@@ -35,8 +35,8 @@ func (s *evaluation) reportStalls() {
 	for _, n := range stalled {
 		longest = max(longest, n.DiskStall)
 	}
-	s.addReason("the storage of %s has hung for %s; service goes on when it does; look for a snapshot or a failover of the storage, "+
-		"and at the system's log", formatNames(stalled), english.Duration(longest))
+	s.addReason("the storage of %s has hung for %s; requests resume when the storage responds; "+
+		"check the system log, and whether the storage is taking a snapshot or failing over", formatNames(stalled), english.Duration(longest))
 }
 
 // A disk gets a note if its delay exceeds slowDiskFloor plus slowDiskFactor times the median delay.
@@ -61,7 +61,7 @@ func (s *evaluation) noteSlowDisks() {
 
 	for _, n := range measured {
 		if n.Slow == "" && n.DiskDelay > slowDiskFloor+slowDiskFactor*medianDelay {
-			s.Notes = append(s.Notes, fmt.Sprintf("writes wait for the disk of %s, which takes %d ms where others take %d ms; %s",
+			s.Notes = append(s.Notes, fmt.Sprintf("writes wait for the disk of %s, which takes %d ms while other disks take %d ms; %s",
 				n.Name, n.DiskDelay.Milliseconds(), max(medianDelay.Milliseconds(), 1), slowCauses["disk"].advice))
 		}
 	}

@@ -23,7 +23,7 @@ func (s *evaluation) noteExpiryLag() {
 	}
 
 	if len(behind) > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("expired keys or stored results are deleted up to %v late on %s, and take space until then; "+
-			"if that grows, add memory, faster disks or nodes", longest, formatNames(behind)))
+		s.Notes = append(s.Notes, fmt.Sprintf("expired keys or transaction results are deleted up to %v late on %s, and use space until then; "+
+			"if the delay grows, add memory, faster disks or nodes", longest, formatNames(behind)))
 	}
 }

@@ -12,6 +12,6 @@ func (s *evaluation) reportMissingFounders(names []string) {
 		return
 	}
 	s.addReason("founders of this cluster (--bootstrap-expect) have never joined: %s; "+
-		"their logs say why: check that all nodes reach each other's port; to go on without one: dht forget %s",
+		"check their logs, and that all nodes can reach each other's ports; to continue without a founder: dht forget %s",
 		english.List(names, func(name string) string { return name }), shell.Operand(names[0]))
 }

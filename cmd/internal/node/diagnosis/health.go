@@ -150,14 +150,14 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 	case full > 0:
 		s.Summary = s.readsPhrase() + s.partitionsPhrase(full, "takes", "take") + " no new values, because there is no space"
 	case slices.ContainsFunc(s.Nodes, isBlockedByCorruption):
-		s.Summary = s.readsPhrase() + "some may take no new values, because a node's store is damaged"
+		s.Summary = s.readsPhrase() + "some may take no new values, because a node's store is corrupt"
 	case s.countIrreparable() > 0:
 		s.Summary = s.corruptionSummary()
 	case s.locks.Keys > 0:
 		s.Summary = s.locksSummary()
 	case notServed > 0: // with none of the causes above
 		s.Summary = "requests for at least " + s.partitionsPhrase(notServed, "may wait", "may wait") + " for their primary"
-		s.addReason("%s cannot serve them, probably because other nodes respond too late; look for a CPU limit, swap or a bad network",
+		s.addReason("%s cannot serve those partitions, probably because other nodes respond too late; look for a CPU limit, swap or a bad network",
 			formatNames(primaries))
 	default:
 		s.Health = status.Healthy
@@ -251,7 +251,7 @@ func (s *evaluation) evaluateNode(node *status.NodeStatus, m *partition.Map, pro
 	case node.NotReady != "" && !node.CatchingUp && problem == "":
 		s.addReason("%s is not ready: %s", node.Name, node.NotReady)
 	case node.Damaged > 0 && node.Irreparable == 0:
-		s.addReason("%s has %s on its disk: its log names the file", node.Name, english.Count(node.Damaged, "damaged replica", "damaged replicas"))
+		s.addReason("%s has %s on its disk: its log names the file", node.Name, english.Count(node.Damaged, "corrupt replica", "corrupt replicas"))
 	}
 
 	s.reportIrreparable(node)
@@ -282,7 +282,7 @@ func (s *evaluation) reportFull(full []status.NodeStatus) {
 	if len(full) > 1 {
 		state = "are full, and stay ready"
 	}
-	s.addReason("%s %s because no other node is better off; %s", formatNames(full), state, fullRemedy(full))
+	s.addReason("%s %s because no ready node has space; %s", formatNames(full), state, fullRemedy(full))
 }
 
 // fullRemedy says what to do about nodes that lack space.

@@ -42,10 +42,10 @@ func (s *evaluation) reportStuckLocks() {
 	}
 	example := ""
 	if l := s.locks.Example; l.Key != nil {
-		example = fmt.Sprintf("; %s in partition %d has been locked for %s, and partition %d decides its transaction",
+		example = fmt.Sprintf("; %s in partition %d has been locked for %s, and partition %d decides whether its transaction commits",
 			quoteKey(string(l.Key)), l.Partition, english.Duration(l.Age), l.DecidedIn)
 	}
-	s.addReason("%s locked by transactions that cannot finish until their partitions take writes%s",
+	s.addReason("%s locked by transactions that cannot finish until their partitions accept writes%s",
 		english.Count(s.locks.Keys, "key is", "keys are"), example)
 }
 

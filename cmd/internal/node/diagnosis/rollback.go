@@ -14,11 +14,11 @@ func (s *evaluation) noteRollbacks() {
 			continue
 		}
 
-		note := fmt.Sprintf("%s found at %s that another node had started from an old disk image, and brought its own newer data back; "+
+		note := fmt.Sprintf("%s found at %s that another node had started from an old disk image, and copied its newer data to the cluster; "+
 			"writes that only the restored node had are lost", node.Name, node.Rollback.At.UTC().Format(time.RFC3339))
 		if merged := node.Rollback.Merged; merged > 0 {
-			note += fmt.Sprintf("; in %s the data had to be merged, so deleted keys may be back, and counters or transactions may be wrong: "+
-				"compare with a backup by dht restore --exact --dry-run", english.Count(merged, "partition", "partitions"))
+			note += fmt.Sprintf("; in %s the data had to be merged, so deleted keys may be back, and counters or transactions may be wrong; "+
+				"to compare with a backup: dht restore BACKUP --exact --dry-run", english.Count(merged, "partition", "partitions"))
 		}
 		s.Notes = append(s.Notes, note)
 	}

@@ -22,6 +22,6 @@ func (s *evaluation) noteAcceptedComments() {
 	}
 
 	where := english.List(nodes, func(n status.NodeStatus) string { return n.Name + " (" + n.SecretComment + ")" })
-	s.Notes = append(s.Notes, fmt.Sprintf("a comment counts as a cluster secret at %s, so whoever guesses it can act as a node; "+
-		"that ends once all nodes are upgraded, are up, and have the same secret; to end it by hand, %s", where, transport.CommentRemedy))
+	s.Notes = append(s.Notes, fmt.Sprintf("a comment line is accepted as a cluster secret on %s, so anyone who guesses it can act as a node; "+
+		"this stops once all nodes are upgraded, are up, and have the same secret; to stop it now, %s", where, transport.CommentRemedy))
 }

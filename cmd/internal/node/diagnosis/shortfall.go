@@ -69,7 +69,7 @@ func (s *evaluation) spaceRemedy() string {
 		return n.NodeReport == nil || n.Replicas == nil || n.Disk == nil || n.Replicas.RepairReserve < capacity.MaxRepairReserve(n.Disk)
 	})
 	if len(capped) > 0 {
-		remedy += "; or lower --repair-reserve, which takes half of the space of " + formatNames(capped)
+		remedy += "; or lower --repair-reserve, which reserves half of the space on " + formatNames(capped)
 	}
 	return remedy
 }
@@ -97,7 +97,7 @@ func (s *evaluation) evaluateSpace() {
 		if s.NoRoomBytes > 0 {
 			waiting += ": the nodes lack about " + english.MiB(s.NoRoomBytes)
 		}
-		s.addReason("%s; the space left on %s is kept for clients; %s", waiting, formatNames(limited), remedy)
+		s.addReason("%s; the space left on %s is reserved for client writes (--repair-reserve); %s", waiting, formatNames(limited), remedy)
 		return
 	case s.NoRoomBytes > 0:
 		s.addReason("the nodes lack about %s to rebuild all replicas; %s", english.MiB(s.NoRoomBytes), remedy)

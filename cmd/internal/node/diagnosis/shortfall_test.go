@@ -15,7 +15,7 @@ func TestStatusAdvisesLoweringRepairReserveThatTakesHalfOfDisk(t *testing.T) {
 		s.Nodes[0].Disk, s.Nodes[0].Replicas = disk, &status.ReplicaReport{RepairReserve: 499}
 		s.Nodes[1].Disk, s.Nodes[1].Replicas = disk, &status.ReplicaReport{RepairReserve: 500}
 	})
-	if got := strings.Join(s.Notes, "\n"); !strings.HasSuffix(got, "lower --repair-reserve, which takes half of the space of b") {
+	if got := strings.Join(s.Notes, "\n"); !strings.HasSuffix(got, "lower --repair-reserve, which reserves half of the space on b") {
 		t.Errorf("the notes are %q", got)
 	}
 }

@@ -22,16 +22,16 @@ var slowCauses = map[string]struct{ symptom, advice string }{
 		"look for packet loss, a link that flaps, a firewall, a wrong MTU, or a CPU limit that is too low",
 	},
 	"pauses": {
-		"pauses again and again: its process is starved of CPU, frozen or restarted",
+		"pauses repeatedly: its process is starved of CPU, frozen or restarted",
 		"look at its CPU limit, its swap and its log",
 	},
 	"link": {
-		"has had a bad link more than once, and leads no partition until it has been good for a while",
+		"has repeatedly had a bad network link, and gets its primaries back once the link has been stable for a while",
 		"look at the routes and firewalls between the nodes",
 	},
 	"clock": {
-		"has a clock that jumps again and again, and requests wait each time",
-		"its machine is paused, or two programs set its time",
+		"has a clock that jumps repeatedly, which delays requests",
+		"check whether its machine is being paused, or two programs are setting its clock",
 	},
 }
 
@@ -74,16 +74,16 @@ func (s *evaluation) reportSlowNodes(m *partition.Map, replaceAfter time.Duratio
 		text, isKnown := slowCauses[sick.Cause]
 		switch {
 		case sick.Peer != "":
-			s.addReason("the link between %s and %s is broken or slow, so other nodes lead their partitions where they can; %s",
+			s.addReason("the link between %s and %s is broken or slow, so their primaries move to other nodes where possible; %s",
 				sick.Node, sick.Peer, text.advice)
 		case !isKnown: // from a later release
 			s.addReason("%s is slow because of its %s", sick.Node, sick.Cause)
 		case sick.Bypassed && s.shouldBeReplaced(sick.Node, m, replaceAfter):
-			s.addReason("%s %s; the others have written without it for over %s, and do not replace a node that runs; "+
-				"stop it, and they rebuild its replicas after as long again, or at once with: dht forget %s",
+			s.addReason("%s %s; the cluster has bypassed it for over %s, but does not rebuild the replicas of a running node; "+
+				"stop it, and the rebuild starts after another %[3]s; to rebuild as soon as it has stopped: dht forget %[4]s",
 				sick.Node, text.symptom, english.Duration(replaceAfter), shell.Operand(sick.Node))
 		case sick.Bypassed:
-			s.addReason("%s %s; the others write without it until it has been well for a while; %s", sick.Node, text.symptom, text.advice)
+			s.addReason("%s %s; the cluster bypasses it until it has been healthy for a while; %s", sick.Node, text.symptom, text.advice)
 		default:
 			s.addReason("%s %s; %s", sick.Node, text.symptom, text.advice)
 		}

@@ -154,7 +154,7 @@ func (s *evaluation) reportZoneDown(down []status.NodeStatus, m *partition.Map, 
 	zone.Name = "NAME" // the placeholder in "dht forget NAME"
 	remedy := downRemedy(&zone, m, problem, replaceAfter, s.shortfallPhrase("", zone.Zone))
 	if problem != "" { // the text in problem already has the advice for lost data
-		remedy = "; if only the network to it is cut, mend that: its data is not lost"
+		remedy = "; if the zone is only cut off, its data is intact, so repair the network"
 	}
-	s.addReason("%s, with %s%s", downFor, formatNames(down), remedy)
+	s.addReason("%s (nodes %s)%s", downFor, formatNames(down), remedy)
 }

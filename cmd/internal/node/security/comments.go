@@ -36,12 +36,12 @@ func (g *Guard) logComments() {
 	case "":
 		g.log.Info("no comment counts as a cluster secret any more")
 	default:
-		g.log.Warn("a comment counts as a cluster secret, so whoever guesses it can act as a node; "+transport.CommentRemedy,
+		g.log.Warn("a comment line is accepted as a cluster secret, so anyone who guesses it can act as a node; "+transport.CommentRemedy,
 			"where", now.accepted)
 	}
 	if now.ambiguous != "" && now.ambiguous != g.comments.ambiguous {
-		g.log.Warn("a line that may be meant as a comment counts as a cluster secret: if it is none, remove it by a rotation; "+
-			"a comment begins with # and a space", "where", now.ambiguous)
+		g.log.Warn("a line that may be meant as a comment is accepted as a cluster secret; if that is not intended, "+
+			"remove it by rotating the secret; a comment begins with # and a space", "where", now.ambiguous)
 	}
 	g.comments = now
 }

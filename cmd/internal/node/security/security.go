@@ -56,7 +56,7 @@ func Open(c *Config, log *slog.Logger) (g Guard, err error) {
 
 	if g.Credentials != nil && c.allowsPlainNodes() {
 		log.Warn("any program that reaches this node can act as a node of the cluster, because nodes may connect without the secret: " +
-			"start this one without --plain-nodes once all have it")
+			"once all nodes have the secret, restart this node without --plain-nodes")
 	}
 	c.warnIfUnprotected(log)
 	g.warnIfWorldReadable()
