@@ -138,6 +138,8 @@ var layers = []layer{
 		"the simulation runs whole nodes: test a part beside its code"},
 	{"cmd/embedded", []string{"cmd/internal/node", "cmd/internal/status", "httpapi/client", "partition/admin"},
 		"embedded translates its Config and calls cmd/internal/node: put the rest there"},
+	{"cmd/dht/clitest", []string{"cmd/dht/cli", "cmd/dht/term", "tests/cleanenv"},
+		"clitest links no command: let the test pass in the commands that it needs"},
 	{"cmd/dht/loadgen", nil,
 		"the load generator must be cheap and know nothing of the server: repeat the few names of the contract"},
 	{"partition/lincheck", nil,
@@ -178,8 +180,9 @@ var allowedEverywhere = []string{"partition/excerpt", "partition/failpoint", "pa
 
 // allowedInTests lists the packages that the tests of any layer may import.
 var allowedInTests = []string{
+	"cmd/dht/clitest",
 	"partition/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
-	"tests/clients/crowd", "tests/e2e/compat/multiread", "tests/soak", "httpapi/client", "httpapi/client/private",
+	"tests/cleanenv", "tests/clients/crowd", "tests/e2e/compat/multiread", "tests/soak", "httpapi/client", "httpapi/client/private",
 }
 
 // library is a dependency that only some packages may import.

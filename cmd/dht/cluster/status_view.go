@@ -286,8 +286,10 @@ func formatUsage(n *status.NodeStatus) (data, free, memory string) {
 		return "-", "-", "-"
 	}
 
-	free = "-"
-	memory = cli.FormatSize(n.Memory.Used)
+	free, memory = "-", "-"
+	if n.Memory.Used > 0 { // only nodes on Linux report it
+		memory = cli.FormatSize(n.Memory.Used)
+	}
 	if n.Disk != nil && n.Disk.Total > 0 {
 		free = fmt.Sprintf("%s %d%%", cli.FormatSize(n.Disk.Free), 100*n.Disk.Free/n.Disk.Total)
 	}
