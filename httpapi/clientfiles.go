@@ -45,6 +45,9 @@ var clientModules = []string{
 	"request", "transport", "network", "waiting", "lines", "arguments",
 }
 
+// pythonModules adds the modules that only the Python client has.
+var pythonModules = slices.Concat(clientModules, []string{"slots", "pool"})
+
 func clientSource(name string) string {
 	text, err := clientSources.ReadFile("client/" + name)
 	if err != nil {
@@ -74,7 +77,7 @@ func joinPython() []byte {
 
 	var imports []string
 	var modules string
-	for _, name := range clientModules {
+	for _, name := range pythonModules {
 		code := links.ReplaceAllString(clientSource("python/dht/_"+name+".py"), "")
 		imports = append(imports, standardImport.FindAllString(code, -1)...)
 		docstring, code, _ := strings.Cut(standardImport.ReplaceAllString(code, ""), `"""`+"\n")

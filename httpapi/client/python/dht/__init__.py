@@ -17,8 +17,9 @@ AsyncTable has the same methods for asyncio. Both guarantee:
     A watch that has begun also outlasts a lost quorum.
  3. No write takes effect twice. Transactions, adds and conditional writes have an idempotency key, so they
     are retried for a minute (from feature level 5). Other writes are retried only if they certainly had no
-    effect. After Unknown, read the key before you retry. After any other TableError, nothing took effect.
-    With an idempotency_key of your own, any process can repeat a write for 5 minutes.
+    effect. After Unknown, a cancellation or your own deadline, the write may have taken effect, or may still
+    do so. After any other TableError, nothing took effect. To retry safely, give every attempt the same
+    idempotency_key. Any process can then repeat the write for 5 minutes after the first attempt.
  4. A condition and its write are atomic. If the condition does not hold, you get ConditionFailed.
  5. A listing has each key that exists throughout exactly once. It is complete if it ends without an error.
  6. While a lock is held, nobody else has it. Its token is higher than that of any earlier holder.
@@ -33,7 +34,8 @@ UTF-8. Times are seconds or a timedelta.
 #   errors, records                 what callers get
 #   table                           the API
 #   lock, watch, batch, update      what takes more than one request
-#   nodes, balancer, queue          which node, when to send, and when to send again
+#   nodes, balancer                 which node, and when to send again
+#   slots, pool, queue              when to send, and on which connection
 #   cluster                         which cluster the nodes are in, and its feature level
 #   request, transport, network     one request
 #   waiting, lines                  timers, and the format of bodies

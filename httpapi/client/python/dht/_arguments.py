@@ -177,11 +177,15 @@ def _header(name: str, argument: object) -> str:
     return text
 
 
+class _CallersKey(str):
+    """An idempotency key that the caller chose, and can therefore use for a retry."""
+
+
 def _idempotency_key(key: Optional[str]) -> str:
     """Checks a caller's idempotency key. HTTP would drop space at its ends, so that two became one."""
     if key is not None and not (isinstance(key, str) and re.fullmatch(r"[!-~]([ -~]{0,253}[!-~])?", key)):
         raise ValueError("idempotency_key: give a str of 1 to 255 printable ASCII characters, such as a UUID")
-    return key or ""
+    return _CallersKey(f"{key}") if key else ""
 
 
 def _trimmed(text: str) -> str:

@@ -10,11 +10,12 @@ import os
 import random
 import socket
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Literal, Optional
 
 from ._errors import _raise_if_from_signal
-from ._network import _Network, _close_all
+from ._network import _Network
+from ._queue import _HUNG_AFTER
 from ._request import _ELSEWHERE, _GET_READY, _Answer
 from ._transport import _PROBE_AFTER, _Exchange, _probe_head
 from ._waiting import _T, _Stopwatch
@@ -40,6 +41,7 @@ class _Endpoint:
         # down fails requests at once, so a retry there costs little.
         self.state: Literal["up", "suspect", "silent", "down"] = "up"
         self.heard_at = -math.inf
+        self._asked_at = -math.inf  # the start of the first attempt after a response
         # A brief probe cannot find the node silent, so it must not take the turn of a full one. A call's
         # probe ends when its caller gives up, so it must not take the turn of a watch, which stays.
         self.probed_at = {"brief": -math.inf, "call": -math.inf, "watch": -math.inf}
@@ -55,6 +57,20 @@ class _Endpoint:
 
     def shows_life(self) -> bool:
         return self.state == "up" and time.monotonic() - self.heard_at < _PROBE_AFTER
+
+    def begin_attempt(self) -> float:
+        now = time.monotonic()
+        if self._asked_at <= self.heard_at:
+            self._asked_at = now
+        return now
+
+    def is_stalled(self) -> bool:
+        """Reports whether attempts have waited for a while without a response to any of them."""
+        return time.monotonic() - max(self.heard_at, self._asked_at) > _HUNG_AFTER
+
+    def is_busy(self, begun: float) -> bool:
+        """Reports whether the node has answered other calls since an attempt began, and still does."""
+        return self.heard_at > begun and not self.is_stalled()
 
     def rank(self) -> tuple[bool, bool, bool]:
         """Is lower for a node that is likelier to serve a request."""
@@ -140,6 +156,11 @@ class _Balancer:
         node = self.current = self.in_order()[0]
         return node
 
+    def pick_other(self, tried: Collection[str]) -> str:
+        """Returns the node for one call that has timed out at busy nodes. Other calls stay where they are."""
+        untried = (node for node in self.in_order() if node not in tried and self.endpoints[node].is_well())
+        return next(untried, "") or self.pick(is_retry=True)
+
     def in_order(self) -> list[str]:
         """Returns all nodes, best first. Equal ones are in the order of failover, from the current one on."""
         nodes = self._addresses  # Another thread may replace it.
@@ -153,8 +174,15 @@ class _Balancer:
             self.current = self._addresses[(self._addresses.index(node) + 1) % len(self._addresses)]
             self._spread_at = min(self._spread_at, time.monotonic() + _AVOID_SICK)  # to come back
 
-    def abandon(self, endpoint: _Endpoint, was_long_poll: bool) -> None:
-        """Notes that a caller has stopped waiting for a response."""
+    def abandon(self, endpoint: _Endpoint, begun: float, was_long_poll: bool) -> None:
+        """Notes that a caller has stopped waiting for a response.
+
+        Moving to another node costs new connections, so the client stays with a node that is only busy.
+        A call may also have spent its time in a queue. The remaining calls then show whether the node works.
+        """
+        if endpoint.is_busy(begun) or (self.network.has_other_calls() and not endpoint.is_stalled()):
+            return
+
         if not was_long_poll:
             endpoint.suspect()
             self.leave(endpoint.node)
@@ -251,7 +279,7 @@ class _Balancer:
 
         for endpoint in self.endpoints.values():
             if endpoint.node != self.current:
-                _close_all(self.network.pool(endpoint.host))
+                self.network.pool(endpoint.host).close()
 
     async def _round_trips(self, cluster: str) -> dict[str, float]:
         """Returns the best of three round trips to each well and ready member, as far as there is time."""
@@ -300,12 +328,12 @@ class _Balancer:
             return await wait(timeout / steps)
 
         pool = self.network.pool(endpoint.host)
-        connection = await self.network.take(pool)
+        connection = await pool.take()
         if not connection:
             connection = await in_steps(functools.partial(self.network.connect, endpoint.host), 1)
 
         begun = time.monotonic()
-        with contextlib.closing(_Exchange(connection, pool, endpoint)) as exchange:
+        with contextlib.closing(_Exchange(connection, pool.put, endpoint)) as exchange:
             await exchange.send_request(_probe_head(endpoint.node, path), b"", timeout)
             await in_steps(functools.partial(exchange.read_head, "GET"), 0.05)
             body = await exchange.read_all(timeout)

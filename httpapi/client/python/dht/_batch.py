@@ -67,7 +67,7 @@ class _Batch:
 
         self._results.append(self._failure)
         if operation.key in self._unknown:
-            self._results[-1] = _skipped("an earlier write of this key may still take effect: read it first")
+            self._results[-1] = _skipped("an earlier write of this key may still take effect")
         elif not self._failure:
             self._part[operation.key] = len(self._results) - 1, operation, line
             self._size += len(line)
@@ -106,7 +106,8 @@ class _Batch:
     async def _send(self, until: float) -> None:
         """Sends the part once. Operations that may be retried stay in it."""
         body = b"".join(line for _, _, line in self._part.values())
-        request = _Request("POST", "/db", {"Content-Type": _NDJSON}, body, stream=True)
+        request = _Request("POST", "/db", {"Content-Type": _NDJSON}, body, stream=True,
+                           batch_keys=list(self._part))
         if all(operation.kind == "get" for _, operation, _ in self._part.values()):  # It is safe to repeat.
             request = request._replace(operations=[operation for _, operation, _ in self._part.values()])
 

@@ -15,7 +15,15 @@ class TableError(Exception):
 
 
 class Unknown(TableError):
-    """A write may have taken effect, or may still do so. Read the key before you try again."""
+    """A write may have taken effect, or may still do so.
+
+    A read cannot prove that it failed, because it may arrive later. A retry is safe only if every attempt,
+    including the first, has the same idempotency_key (within 5 minutes), or the same version number as its
+    condition. With a version, the retry's ConditionFailed can mean that the first attempt succeeded.
+
+    A write that your own deadline interrupts has an unknown outcome too, but raises that deadline's error,
+    such as TimeoutError or CancelledError.
+    """
 
 
 class ConditionFailed(TableError):
@@ -36,8 +44,20 @@ class LockLost(Exception):
     """Another client may have the lock."""
 
 
+def _is_interruption(error: BaseException) -> bool:
+    """Reports whether the caller has ended an I/O operation: by a cancellation, a signal or gevent."""
+    if isinstance(error, (OSError, ValueError)):
+        return _is_from_signal(error)
+    return not isinstance(error, GeneratorExit)
+
+
 def _raise_if_from_signal(error: Exception) -> None:
-    """Passes on what a signal handler has raised, such as an alarm's TimeoutError.
+    if _is_from_signal(error):
+        raise error
+
+
+def _is_from_signal(error: Exception) -> bool:
+    """Reports whether a signal handler has raised the error, such as an alarm's TimeoutError.
 
     By its type, that could be the error of a socket. But a handler gets the interrupted frame as an argument.
     """
@@ -48,4 +68,5 @@ def _raise_if_from_signal(error: Exception) -> None:
         if rest and isinstance(variables.get(rest), tuple):
             arguments += variables[rest]
         if any(argument is caller for argument in arguments):
-            raise error
+            return True
+    return False

@@ -70,8 +70,11 @@ class Lock:
             name = f"lock {self._key}"
             threading.Thread(target=lambda: _run(lease.keep_alive(pause)), name=name, daemon=True).start()
         except BaseException:
+            was_acquired = lease.held()  # An overloaded process may be unable to start the thread.
             lease.end()
             mutex.release()
+            if was_acquired:
+                _run(lease.abandon(lease.token))
             raise
         return self
 
@@ -155,6 +158,7 @@ class _Lease:
         self._owner = f"{socket.gethostname()} {self.pid} {self._nonce}"
         self._renewed: Optional[_Stopwatch] = None  # since the last successful request was sent
         self._ended = False
+        self._is_cleaned_up = False  # abandon has succeeded
 
     def wait_left(self) -> float:
         return max(0, self._until - time.monotonic())
@@ -181,15 +185,19 @@ class _Lease:
                 await self._attempt()
         except GeneratorExit:
             raise
-        except TableError:
-            if self._acquisition.is_in_doubt():
-                await self._nodes.network.shield(self._abandon())
+        except TableError as error:
+            if self.token or self._acquisition.is_in_doubt():
+                await self._nodes.network.shield(self.abandon(self.token))
+                if not self._is_cleaned_up and not isinstance(error, Unknown):
+                    text = f"{error}. The lock may have been granted, and then stays taken until its ttl ends"
+                    raise Unknown(text, error.status, error.code) from error
             raise
         except BaseException:  # Ctrl-C or a cancellation. The node may have granted the lock just then.
-            await self._nodes.network.shield(self._abandon())
+            if not self._acquisition.is_unsent():
+                await self._nodes.network.shield(self.abandon(self.token))
             raise
 
-    async def _abandon(self, token: int = 0) -> None:
+    async def abandon(self, token: int) -> None:
         """Releases the lock after an interruption, if this lease has it. If that fails, the lock expires."""
         self._nodes.hurry(_CLEANUP_TIMEOUT)
         with contextlib.suppress(Exception):
@@ -198,13 +206,16 @@ class _Lease:
                 found = await self._find()
                 token = found.version if found else 0
             if token:
-                await _awaited(self._table.delete(self._key, version=token))
+                with contextlib.suppress(ConditionFailed):  # The lock has expired.
+                    await _awaited(self._table.delete(self._key, version=token))
+            self._is_cleaned_up = True
 
     async def _attempt(self) -> None:
         begun = time.monotonic()
         sent = _Stopwatch()
         wait = _seconds_until(self._until)
         is_repeat = self._acquisition.is_in_doubt()
+        self.token = 0  # An earlier grant has expired.
 
         try:
             self.token = await self._put(wait)
@@ -295,7 +306,7 @@ class _Lease:
         except GeneratorExit:
             raise
         except BaseException:  # Ctrl-C or a cancellation. The delete may not have been sent.
-            await self._nodes.network.shield(self._abandon(self.token))
+            await self._nodes.network.shield(self.abandon(self.token))
             raise
         finally:
             self._acquisition.end()
@@ -311,6 +322,15 @@ class _Acquisition:
         self._nodes = nodes
         self._in_doubt: Optional[_Request] = None  # the write, while it has no definite answer
         self._is_released = False
+        self._has_begun = False  # A subclass's put may bypass send.
+        self._was_sent = False
+
+    def is_unsent(self) -> bool:
+        """Reports whether the write has certainly not left this process, so that it needs no cleanup."""
+        return self._has_begun and not self._was_sent
+
+    def _note_sent(self) -> None:
+        self._was_sent = True
 
     def is_in_doubt(self) -> bool:
         return self._in_doubt is not None
@@ -321,6 +341,8 @@ class _Acquisition:
 
     async def send(self, request: _Request) -> _Answer:
         """Sends the write. It keeps its idempotency key until it has a definite answer."""
+        self._has_begun = True
+        request = request._replace(on_send=self._note_sent)
         nodes = self._nodes
         earlier = self._in_doubt
         is_retried = False  # The lease repeats a long poll itself, with what is left of its wait.

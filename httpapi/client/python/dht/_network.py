@@ -1,4 +1,4 @@
-"""Connections and their pools, on blocking sockets and on asyncio."""
+"""Connections, on blocking sockets and on asyncio."""
 
 from __future__ import annotations
 
@@ -6,20 +6,27 @@ import abc
 import asyncio
 import contextlib
 import inspect
+import math
 import os
 import select
 import socket
 import ssl
+import threading
 import time
-from collections.abc import Awaitable, Callable, Hashable, Iterator
-from typing import Optional, Union, cast
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator
+from typing import TYPE_CHECKING, Any, Optional, Union, cast
 from urllib.parse import urlsplit
 
 from ._arguments import _setting
 from ._errors import _raise_if_from_signal
-from ._queue import _Semaphores, _limits
+from ._pool import _FAR_DIALS, _Pool
+from ._queue import _TaskWaiter, _ThreadWaiter, _Turns, _Waiter
 from ._request import _Request
-from ._waiting import _T, _Call, _within
+from ._slots import _Slots
+from ._waiting import _T, _Call, _run
+
+if TYPE_CHECKING:
+    from ._transport import _Exchange
 
 _Bytes = Union[bytes, memoryview]
 
@@ -37,6 +44,13 @@ def _naming(files: str) -> Iterator[None]:
 
 
 class _Connection(abc.ABC):
+    is_new = True  # It has not carried a response yet.
+    expires_at = math.inf  # the monotonic time from which its pool no longer uses it
+
+    @abc.abstractmethod
+    def has_unread_data(self) -> bool:
+        """Reports whether data has arrived for an interrupted call. A blocking connection loses that data."""
+
     @abc.abstractmethod
     def send(self, data: _Bytes, timeout: float) -> int:
         """Returns how many bytes it has taken. It may raise socket.timeout."""
@@ -54,10 +68,11 @@ class _Connection(abc.ABC):
 
 
 class _Network(abc.ABC):
-    """A pool of connections, and all else that differs between blocking calls and asyncio."""
+    """The pools of connections, and all else that differs between blocking calls and asyncio."""
 
     def __init__(self, tls: bool, ca: str) -> None:
-        self._idle: dict[Hashable, dict[str, list[_Connection]]] = {}  # by owner and host:port
+        self._pools: dict[Hashable, dict[str, _Pool]] = {}  # by owner and host:port
+        self._contended: dict[Hashable, dict[str, _Turns]] = {}  # by owner and key
         self._ca = ca and os.path.abspath(ca)
         self._client_files = _setting("DHT_CERT"), _setting("DHT_KEY")
         self._contexts: dict[type[ssl.SSLContext], ssl.SSLContext] = {}
@@ -82,34 +97,22 @@ class _Network(abc.ABC):
             self._contexts[ssl.SSLContext] = context
         return self._contexts.get(ssl.SSLContext)
 
-    def pool(self, host: str) -> list[_Connection]:
-        """Returns the idle connections to a node that the caller may use."""
-        return self._idle.setdefault(self._owner(), {}).setdefault(host, [])
+    def pool(self, host: str) -> _Pool:
+        """Returns the connections to a node that the caller may use."""
+        pools = self._pools.setdefault(self._owner(), {})
+        return pools.get(host) or pools.setdefault(host, _Pool())
 
-    async def take(self, pool: list[_Connection]) -> Optional[_Connection]:
-        """Returns an idle connection that the node has not closed, if there is one."""
-        while pool:
-            try:
-                connection = pool.pop()
-            except IndexError:  # Another thread has taken the last one.
-                break
+    def contended_keys(self) -> dict[str, _Turns]:
+        """Returns the keys for which updates in the caller's process or event loop are taking turns."""
+        return self._contended.setdefault(self._owner(), {})
 
-            try:
-                if await connection.is_quiet():
-                    return connection
-            except BaseException:
-                connection.close()
-                raise
-            connection.close()
-        return None
-
-    async def connect(self, host: str, timeout: float) -> _Connection:
+    def _host_and_port(self, host: str) -> tuple[str, int]:
         url = urlsplit("//" + host)
-        return await self._connect(url.hostname or "", url.port or (443 if self.tls else 80), timeout)
+        return url.hostname or "", url.port or (443 if self.tls else 80)
 
     async def close(self) -> None:
-        for idle in list(self._idle.get(self._owner(), {}).values()):
-            _close_all(idle)
+        for pool in list(self._pools.get(self._owner(), {}).values()):
+            pool.close()
         await self.sleep(0)  # An event loop closes sockets in its next turn.
 
     @abc.abstractmethod
@@ -117,7 +120,11 @@ class _Network(abc.ABC):
         """Identifies the callers that can share connections."""
 
     @abc.abstractmethod
-    async def _connect(self, host: str, port: int, timeout: float) -> _Connection: ...
+    async def connect(self, host: str, timeout: float, turn: Optional[_Waiter] = None) -> _Connection: ...
+
+    @abc.abstractmethod
+    def waiter(self, writes: Collection[str] = ()) -> Optional[_Waiter]:
+        """Returns a place in a queue, or None if the caller cannot wait for other calls."""
 
     @abc.abstractmethod
     async def sleep(self, seconds: float) -> None: ...
@@ -128,6 +135,14 @@ class _Network(abc.ABC):
 
     def free_slot(self) -> None:
         """Stops counting the caller's request towards those limits."""
+
+    def has_other_calls(self) -> bool:
+        """Reports whether the caller's event loop has other calls of this table, queued or running."""
+        return False
+
+    def drain(self, exchange: _Exchange, method: str, timeout: float) -> None:
+        """Closes the exchange of a cancelled call. An event loop first waits for the response."""
+        exchange.close()
 
     def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
         """Runs a cleanup to its end, even if the caller is cancelled again."""
@@ -142,12 +157,6 @@ def _refuse_utf16(name: str) -> None:
         if file.read(2) in (b"\xff\xfe", b"\xfe\xff"):
             reason = "it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it"
             raise ssl.SSLError(ssl.SSL_ERROR_SSL, f"{name}: {reason}")
-
-
-def _close_all(pool: list[_Connection]) -> None:
-    with contextlib.suppress(IndexError):  # Another thread may take the last one.
-        while True:
-            pool.pop().close()
 
 
 def _keep_alive(connected: socket.socket) -> None:
@@ -177,15 +186,22 @@ def _poll_for_input(connected: socket.socket) -> Optional[select.poll]:
 class _BlockingNetwork(_Network):
     def __del__(self) -> None:
         # This uses no global name, since an interpreter that exits may have cleared them.
-        for pools in self._idle.values():
+        for pools in self._pools.values():
             for pool in pools.values():
-                while pool:
-                    pool.pop().close()
+                while pool.idle:
+                    pool.idle.pop().close()
 
     def _owner(self) -> Hashable:
         return os.getpid()
 
-    async def _connect(self, host: str, port: int, timeout: float) -> _Connection:
+    def waiter(self, writes: Collection[str] = ()) -> Optional[_Waiter]:
+        # If gevent has patched sockets but not threads, waiting for a lock would stop all greenlets.
+        has_green_sockets = socket.socket.__module__.startswith(("gevent", "eventlet"))
+        has_native_locks = threading.Lock.__module__ == "_thread"
+        return None if has_green_sockets and has_native_locks else _ThreadWaiter()
+
+    async def connect(self, host: str, timeout: float, turn: Optional[_Waiter] = None) -> _Connection:
+        host, port = self._host_and_port(host)
         tls = self._tls_context()
         plain = socket.create_connection((host, port), timeout)
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -231,6 +247,9 @@ class _BlockingConnection(_Connection):
             _raise_if_from_signal(error)
         return False
 
+    def has_unread_data(self) -> bool:
+        return not _run(self.is_quiet())
+
     def close(self) -> None:
         self._socket.close()
 
@@ -238,44 +257,71 @@ class _BlockingConnection(_Connection):
 class _AsyncNetwork(_Network):
     def __init__(self, tls: bool, ca: str) -> None:
         super().__init__(tls, ca)
-        self._semaphores = _Semaphores()  # by event loop and name of the limit
-        self._held: dict[object, list[Hashable]] = {}  # by task
+        self._slots_by_loop: dict[Hashable, _Slots] = {}
         self._cleanups: set[asyncio.Future[None]] = set()  # An event loop refers to its tasks only weakly.
 
     def _owner(self) -> Hashable:
         return asyncio.get_running_loop()
 
-    async def _connect(self, host: str, port: int, timeout: float) -> _Connection:
-        for owner in list(self._idle):
-            if cast(asyncio.AbstractEventLoop, owner).is_closed():
-                self._idle.pop(owner, None)
+    def _slots(self) -> _Slots:
         loop = asyncio.get_running_loop()
-        connecting = loop.create_connection(_AsyncConnection, host, port, ssl=self._tls_context())
-        _, connection = await _within(timeout, connecting, undo=lambda connected: connected[1].close())
+        if loop not in self._slots_by_loop:
+            self._forget_closed_loops()
+            self._slots_by_loop[loop] = _Slots()
+        return self._slots_by_loop[loop]
+
+    def _forget_closed_loops(self) -> None:
+        states: list[dict[Hashable, Any]] = [self._slots_by_loop, self._pools, self._contended]
+        for by_loop in states:
+            for loop in list(by_loop):
+                if cast(asyncio.AbstractEventLoop, loop).is_closed():
+                    by_loop.pop(loop, None)
+
+    def waiter(self, writes: Collection[str] = ()) -> Optional[_Waiter]:
+        return _TaskWaiter(writes)
+
+    async def connect(self, host: str, timeout: float, turn: Optional[_Waiter] = None) -> _Connection:
+        """If a call is cancelled during its turn to dial, the dial continues for the other calls."""
+        slots = self._slots()
+        until = time.monotonic() + timeout
+        dial = asyncio.create_task(self._dial(*self._host_and_port(host)))
+        try:
+            await asyncio.wait([dial], timeout=timeout)
+        except asyncio.CancelledError:
+            if turn and self.has_other_calls() and len(slots.orphans) < _FAR_DIALS:
+                slots.adopt(dial, until - time.monotonic())
+                self.pool(host).inherit(dial, turn)
+            elif not dial.cancel() and not dial.cancelled() and not dial.exception():
+                dial.result().close()
+            raise
+
+        if dial.cancel():
+            raise socket.timeout("timed out")
+        return dial.result()
+
+    async def _dial(self, host: str, port: int) -> _Connection:
+        loop = asyncio.get_running_loop()
+        _, connection = await loop.create_connection(_AsyncConnection, host, port, ssl=self._tls_context())
         return connection
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def in_slot(self, request: _Request, send: Callable[..., _Call[_T]], *arguments: object) -> _T:
+    def in_slot(self, request: _Request, send: Callable[..., _Call[_T]], *arguments: object) -> _Call[_T]:
         # Without a limit, gather() of ten thousand calls would open as many connections.
-        loop = asyncio.get_running_loop()
-        task = asyncio.current_task(loop)
-        held = self._held[task] = []
-        try:
-            for name, limit in _limits(request).items():
-                await self._semaphores.acquire((loop, name), limit)
-                held.append((loop, name))
-            return await send(*arguments)
-        finally:
-            self._release(task)
+        return self._slots().run(request, send, *arguments)
 
     def free_slot(self) -> None:
-        self._release(asyncio.current_task())
+        self._slots().release(asyncio.current_task())
 
-    def _release(self, task: object) -> None:
-        for name in self._held.pop(task, ()):
-            self._semaphores.release(name)
+    def has_other_calls(self) -> bool:
+        return self._slots().calls > 1
+
+    def drain(self, exchange: _Exchange, method: str, timeout: float) -> None:
+        reading = asyncio.create_task(exchange.discard_response(method, timeout))
+        reading.add_done_callback(lambda _: exchange.close())
+        self._slots().adopt(reading, timeout)
+        self._slots().pass_to(reading)
 
     def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
         task = asyncio.ensure_future(cleanup)
@@ -307,6 +353,9 @@ class _AsyncConnection(_Connection, asyncio.Protocol):
     def _has_socket(self) -> bool:
         """With TLS, older Pythons close the socket before they say so, and another one may get its number."""
         return self._socket.fileno() >= 0
+
+    def has_unread_data(self) -> bool:
+        return bool(self._received)
 
     def _wake(self) -> None:
         if self._changed and not self._changed.done():

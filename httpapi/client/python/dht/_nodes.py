@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import functools
 import itertools
@@ -17,10 +18,11 @@ from typing import Any, Optional
 from ._arguments import _url
 from ._balancer import _PROBE_TIMEOUT, _Balancer, _Endpoint
 from ._cluster import _LEVEL_TTL, _Cluster
-from ._errors import TableError, Unknown, _raise_if_from_signal
+from ._errors import ConditionFailed, TableError, Unknown, _is_interruption, _raise_if_from_signal
 from ._network import _DIAL_TIMEOUT, _Connection, _Network
+from ._queue import _HUNG_AFTER, _Waiter
 from ._request import (_ATOMIC, _ELSEWHERE, _FROM_PROXY, _GET_READY, _GET_RING, _NEEDS_UPGRADE, _NO_QUORUM,
-                       _Answer, _Level, _Request)
+                       _Answer, _BusyAnswer, _Level, _Request)
 from ._transport import _PROBE_AFTER, _Exchange, _head
 from ._waiting import _Call, _Stopwatch
 
@@ -81,8 +83,6 @@ class _Nodes:
 
     def send(self, request: _Request) -> _Call[_Answer]:
         """Sends a request to one node after another until one of them has run or refused it."""
-        if request.wait or request.is_urgent():  # A long poll would hold its slot for long.
-            return self.send_unqueued(request)
         return self.network.in_slot(request, self.send_unqueued, request)
 
     async def send_with_optional_receipt(self, request: _Request, idempotency_key: str,
@@ -93,6 +93,7 @@ class _Nodes:
         retried. A waiting write is not, since the oldest releases ignore the key.
         """
         refused = self.balancer.key_refused
+        unknown = None  # An attempt before the refusal may have reached a node that accepts the key.
         if not refused or refused.elapsed() > _LEVEL_TTL:
             # A proxy that saw Idempotency-Key might repeat the write, and a 503 would prove nothing.
             headers = {**request.headers, "DHT-Idempotency": f"key={idempotency_key}"}
@@ -104,10 +105,16 @@ class _Nodes:
                     return await self.send(request._replace(idempotent=False))
                 if error.status != HTTPStatus.BAD_REQUEST and error.code != "unsupported":
                     raise
+                unknown = error if isinstance(error, Unknown) else None
             refused = _Stopwatch()
 
         on_without_key()
-        answer = await self.send(request)
+        try:
+            answer = await self.send(request)
+        except TableError as error:
+            if unknown and not isinstance(error, (Unknown, ConditionFailed)):
+                raise unknown from error
+            raise
         self.balancer.key_refused = refused  # Nothing else was wrong with the request.
         return answer
 
@@ -214,6 +221,7 @@ class _Nodes:
         repeated = False
         age = _Stopwatch() if request.idempotency_key else None
         elsewhere: dict[str, str] = {}  # nodes that are in other clusters
+        busy: list[str] = []  # nodes that have answered other calls, but not this one
         min_attempts = len(self._addresses) if request.on_wait else 1
 
         for attempts in itertools.count(1):
@@ -224,6 +232,8 @@ class _Nodes:
                 if attempts > 1 or not request.is_urgent():
                     await self.balancer.recheck(time.monotonic() - begun)
                 node = self.balancer.current if answer else self.balancer.pick(is_retry=attempts > 1)
+                if node in busy:
+                    node = self.balancer.pick_other(busy)
                 limit = min(max(per_attempt, 2 * self.balancer.quickest_dial), until - time.monotonic())
                 limit = max(_RESUME_TIMEOUT if request.on_wait else 0.1, min(limit, _MAX_TIMEOUT))
                 answer = await self._attempt(node, request, limit, overdue if is_quick else None)
@@ -244,7 +254,7 @@ class _Nodes:
             if answer.status == _ELSEWHERE:
                 elsewhere[answer.node] = answer.cluster()
                 if not request.cluster:
-                    self._cluster.follow(elsewhere)
+                    self._follow(elsewhere, answer.error(request))
                 elif len(elsewhere) == len(self._addresses):
                     # No other cluster knows the idempotency key. The next write looks where the nodes are.
                     self._cluster.forget_level(request.cluster)
@@ -259,12 +269,24 @@ class _Nodes:
             is_hopeless = asked_all and not self._is_worth_waiting()
             is_late = time.monotonic() > until and attempts >= min_attempts
             is_last = is_hopeless or is_late or not answer.allows_another(request)
-            self.balancer.leave(answer.node)
+            if not isinstance(answer, _BusyAnswer):
+                self.balancer.leave(answer.node)
+            elif answer.sent:
+                busy.append(answer.node)
             if asked_all and not is_last:
                 await self._back_off()
             if is_last or (age and repeated and age.elapsed() > _MAX_RETRY_AGE):
                 raise answer.error(request)
         raise AssertionError("the loop has no end")
+
+    def _follow(self, elsewhere: dict[str, str], outcome: TableError) -> None:
+        """Follows the nodes into another cluster. If that fails, an unknown outcome stays unknown."""
+        try:
+            self._cluster.follow(elsewhere)
+        except TableError as error:
+            if isinstance(outcome, Unknown):
+                raise outcome from error
+            raise
 
     async def leave(self, node: str) -> None:
         """Makes the next request go to the next node, unless another request has done so."""
@@ -292,55 +314,72 @@ class _Nodes:
         """Sends a request to one node. If no response begins in time, it may stay open in overdue."""
         endpoint = self.balancer.endpoints[node]
         pool = self.network.pool(endpoint.host)
+        begun = endpoint.begin_attempt()
         try:
-            connection = await self.network.take(pool)
-            may_have_restarted = not connection or endpoint.state != "up"
+            connection = await pool.take() or await self._connect(endpoint, request, timeout)
+            may_have_restarted = connection.is_new or endpoint.state != "up"
             if request.cluster and may_have_restarted:
-                if connection:
-                    pool.append(connection)
-                until = time.monotonic() + timeout
-                if obstacle := await self._confirm_cluster(endpoint, request.cluster, timeout):
+                kept: list[_Connection] = []  # Through the pool, the write would queue a second time.
+                if obstacle := await self._confirm_cluster(connection, kept, endpoint, request, timeout):
+                    for connection in kept:
+                        pool.put(connection)
                     return obstacle
-                timeout = max(0.1, until - time.monotonic())
-                connection = await self.network.take(pool)
-
-            # If the first dial to an only address fails, so does the call. No time is saved for another.
-            is_only_chance = not self.balancer.has_connected and len(self._addresses) == 1
-            dial_timeout = max(timeout, request.timeout or self.timeout) if is_only_chance else timeout
-            try:
-                connection = connection or await self._connect(endpoint, dial_timeout)
-            except OSError as error:
-                _raise_if_from_signal(error)
-                endpoint.note_failure(error)
-                return _Answer(node, 0, f"cannot connect: {error}".encode(), sent=False)
-
-            on_quiet = functools.partial(self._check_silence, request, overdue)
-            exchange = _Exchange(connection, pool, endpoint, on_quiet)
-            return await self._complete(exchange, request, timeout, overdue)
-        except BaseException as error:
-            if not isinstance(error, GeneratorExit):  # a cancellation, an alarm, or a timeout of gevent
-                self.balancer.abandon(endpoint, was_long_poll=request.wait > 0)
+                timeout = max(0.1, begun + timeout - time.monotonic())
+                connection = kept[0] if kept else await self._connect(endpoint, request, timeout)
+        except OSError as error:
+            return _failure(endpoint, begun, "cannot connect", error)._replace(sent=False)
+        except asyncio.CancelledError:
+            if endpoint.is_stalled():  # The dials that this call waited for may have outlived their calls.
+                self.balancer.abandon(endpoint, begun, was_long_poll=request.wait > 0)
             raise
 
-    async def _connect(self, endpoint: _Endpoint, timeout: float) -> _Connection:
+        on_quiet = functools.partial(self._check_silence, request, overdue)
+        exchange = _Exchange(connection, pool.put, endpoint, on_quiet)
+        return await self._complete(exchange, request, timeout, overdue)
+
+    async def _connect(self, endpoint: _Endpoint, request: _Request, timeout: float) -> _Connection:
+        """Returns a new connection, or one that another call has finished with."""
+        async def dial(seconds: float, turn: Optional[_Waiter] = None) -> _Connection:
+            begun = time.monotonic()
+            try:
+                connection = await self.network.connect(endpoint.host, seconds, turn)
+            except BaseException as error:
+                if _is_interruption(error):
+                    self.balancer.abandon(endpoint, begun, was_long_poll=request.wait > 0)
+                raise
+            self.balancer.note_dial(time.monotonic() - begun)
+            return connection
+
+        # If the first dial to an only address fails, so does the call. No time is saved for another.
+        if not self.balancer.has_connected and len(self._addresses) == 1:
+            timeout = max(timeout, request.timeout or self.timeout)
         # A probe could do no better than this dial, so the dial gets only the time of both.
         limit = _PROBE_AFTER + _PROBE_TIMEOUT if self.balancer.is_any_up(but=endpoint) else _DIAL_TIMEOUT
-        begun = time.monotonic()
-        connection = await self.network.connect(endpoint.host, min(timeout, limit))
-        self.balancer.note_dial(time.monotonic() - begun)
-        return connection
+        timeout = min(timeout, limit)
 
-    async def _confirm_cluster(self, endpoint: _Endpoint, cluster: str, timeout: float) -> Optional[_Answer]:
+        pool = self.network.pool(endpoint.host)
+        until = time.monotonic() + timeout
+        while waiter := self.network.waiter(request.written_paths()):
+            if connection := await pool.take_or_dial(request.lane(), waiter, until, dial):
+                self.balancer.has_connected = True  # The dial may have outlived its call.
+                return connection
+        return await dial(timeout)
+
+    async def _confirm_cluster(self, connection: _Connection, kept: list[_Connection], endpoint: _Endpoint,
+                               request: _Request, timeout: float) -> Optional[_Answer]:
         """Returns why a write with an idempotency key should not be sent to a node, if there is a reason.
 
         A node in memory restarts as a new cluster. Its 421 to the write itself would leave the outcome open.
+        The connection is appended to kept if it can be reused.
         """
-        ready = await self._attempt(endpoint.node, _GET_READY, min(timeout, 5))
-        if ready.cluster() not in (cluster, "*"):
+        on_quiet = functools.partial(self._check_silence, _GET_READY, None)
+        exchange = _Exchange(connection, kept.append, endpoint, on_quiet)
+        ready = await self._complete(exchange, _GET_READY, min(timeout, 5))
+        if ready.cluster() not in (request.cluster, "*"):
             endpoint.state = "down"
             headers = {"dht-cluster": ready.cluster(), "dht-error": "wrong_cluster"}
             return _Answer(endpoint.node, _ELSEWHERE, b"the node is in another cluster", headers, sent=False)
-        if not ready.sent or self.balancer.should_leave(endpoint):
+        if self.balancer.should_leave(endpoint):
             return _Answer(endpoint.node, 0, ready.body, sent=False)
         return None
 
@@ -353,7 +392,7 @@ class _Nodes:
             raise socket.timeout("an earlier attempt has a response")
 
         endpoint = exchange.endpoint
-        is_watch = request.stream and request.method == "GET"
+        is_watch = request.is_watch()
         await self.balancer.probe_for(exchange, min(left, _PROBE_TIMEOUT), is_watch)
         if await exchange.has_input():
             return
@@ -369,10 +408,13 @@ class _Nodes:
                         overdue: Optional[list[_Exchange]] = None) -> _Answer:
         """Sends the request of an exchange, unless that is done, and reads the response."""
         node = exchange.endpoint.node
+        begun = time.monotonic()
         stays_open = False
         try:
             if not exchange.is_requested:
                 head = _head(node, request, request.cluster or self._cluster.id, self._token)
+                if request.on_send:
+                    request.on_send()
                 await exchange.send_request(head, request.body, timeout)
             await exchange.read_head(request.method, timeout)
             if exchange.is_misleading() and request.path not in (_GET_READY.path, _GET_RING.path):
@@ -382,14 +424,18 @@ class _Nodes:
             if stays_open:
                 return _Answer(node, exchange.status, headers=exchange.headers, stream=exchange)
             answer = _Answer(node, exchange.status, await exchange.read_all(timeout), exchange.headers)
-        except (OSError, ValueError) as error:
-            _raise_if_from_signal(error)
-            exchange.endpoint.note_failure(error)
+        except BaseException as error:
+            if _is_interruption(error):
+                stays_open = self._abandon(exchange, request, begun)
+                raise
+            if not isinstance(error, (OSError, ValueError)):
+                raise
+
             is_overdue = isinstance(error, socket.timeout) and exchange.is_requested and not exchange.status
             if is_overdue and overdue is not None and len(overdue) < _MAX_OVERDUE:
                 overdue.append(exchange)
                 stays_open = True
-            return _Answer(node, 0, f"no response: {error}".encode())
+            return _failure(exchange.endpoint, begun, "no response", error)
         finally:
             # Also after Ctrl-C or a cancellation: a node drops a waiting write when its connection closes.
             if not stays_open:
@@ -398,6 +444,35 @@ class _Nodes:
         if request.operations and (answer.is_success() or answer.status in _ABORTED):
             return answer.with_lines(request.operations)
         return answer.only_line() if request.deletes and answer.is_success() else answer
+
+    def _abandon(self, exchange: _Exchange, request: _Request, sent_at: float) -> bool:
+        """Handles an interrupted call. Returns whether its connection is kept for other calls.
+
+        Writes to one key leave their queue in order, so in a backlog each is sent just before its deadline.
+        If each cost a handshake, the backlog would never drain. So the response gets a moment to arrive.
+        """
+        pool = self.network.pool(exchange.endpoint.host)
+        left = sent_at + pool.hung_after - time.monotonic()
+        if exchange.connection.has_unread_data():  # This process was slow, not the node.
+            exchange.endpoint.heard_at = time.monotonic()
+            left = _HUNG_AFTER
+        self.balancer.abandon(exchange.endpoint, sent_at, was_long_poll=request.wait > 0)
+
+        if left <= 0 or request.lane() == "long" or not self.network.has_other_calls():
+            return False
+        exchange.reuse = pool.put
+        self.network.drain(exchange, request.method, left)
+        return True
+
+
+def _failure(endpoint: _Endpoint, begun: float, summary: str, error: Exception) -> _Answer:
+    """Returns the answer for an attempt without a response. It counts against a node that is not busy."""
+    _raise_if_from_signal(error)
+    reason = f"{summary}: {error}".encode()
+    if isinstance(error, socket.timeout) and endpoint.is_busy(begun) and not endpoint.is_sick():
+        return _BusyAnswer(endpoint.node, 0, reason)
+    endpoint.note_failure(error)
+    return _Answer(endpoint.node, 0, reason)
 
 
 async def _with_input(exchanges: list[_Exchange]) -> Optional[_Exchange]:

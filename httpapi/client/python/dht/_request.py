@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, NamedTuple, Optional
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Optional
 
-from ._arguments import _Operation
+from ._arguments import _CallersKey, _Operation, _path
 from ._errors import CheckFailed, ConditionFailed, TableError, Unknown
 from ._lines import _NDJSON, _line
 from ._records import Record
@@ -23,7 +23,13 @@ _NO_QUORUM = "nodes_missing"  # the code by which a node says so
 _FROM_PROXY = b"the response is from a proxy, not from a node"
 _IDEMPOTENCY_LEVEL = 5  # the feature level that brings transactions and idempotency keys
 _NEEDS_UPGRADE = f"needs feature level {_IDEMPOTENCY_LEVEL}: upgrade all nodes"
+_RETRY_ADVICE = re.compile(  # in the messages of current and older nodes
+    r"[;:] (try again|send (it|the request) again|read (the key )?before you|continue on another node"
+    r"|the request may have taken effect)[^;(]*?(?=;| \(|$)")
 _DIGITS = re.compile(r"\d+")
+
+# A request never queues behind those of another lane. A free connection goes to the first lane that waits.
+_Lane = Literal["renewal", "ordinary", "long"]
 
 
 class _Request(NamedTuple):
@@ -43,6 +49,8 @@ class _Request(NamedTuple):
     on_wait: Optional[Callable[[_Answer], None]] = None  # With it, retries outlast a lost quorum.
     is_verified: bool = False  # After Unknown, the caller finds out whether this write took effect.
     raise_if_needless: Optional[Callable[[], None]] = None  # runs before each attempt, and during a silence
+    on_send: Optional[Callable[[], None]] = None  # runs before an attempt writes to its connection
+    batch_keys: Collection[str] = ()  # of a batch that writes
 
     def is_read(self) -> bool:
         if self.operations:
@@ -56,6 +64,24 @@ class _Request(NamedTuple):
     def is_urgent(self) -> bool:
         """Reports whether it renews one version, as a lock does. No queue or probe may hold that up."""
         return self.idempotent and self.headers["If-Match"] != "*"
+
+    def is_watch(self) -> bool:
+        return self.stream and self.method == "GET"
+
+    def lane(self) -> _Lane:
+        if self.wait or self.is_watch():
+            return "long"
+        return "renewal" if self.is_urgent() else "ordinary"
+
+    def key_path(self) -> str:
+        return self.deletes or self.path.partition("?")[0]
+
+    def written_paths(self) -> Collection[str]:
+        """Returns the distinct paths of the keys that the request may write."""
+        if self.is_read():
+            return ()
+        keys = self.batch_keys or [operation.key for operation in self.operations]
+        return set(map(_path, keys)) if keys else (self.key_path(),)
 
 
 _GET_RING = _Request("GET", "/dht/ring", {"Accept": "application/json"})
@@ -126,7 +152,11 @@ class _Answer(NamedTuple):
         is_retried_write = request.idempotency_key or request.idempotent
         is_open = is_retried_write and self.repeated and self.status != HTTPStatus.CONFLICT
         if condition_failed or is_open or not (self.had_no_effect(request) or request.is_read()):
-            text += ": it may have taken effect, so read the key before you retry"
+            # The node's advice ignores earlier attempts, and may refer to a key that the caller never saw.
+            text = _RETRY_ADVICE.sub("", text) + ". The write may have taken effect, or may still do so"
+            # Another cluster has no receipt for the write.
+            if isinstance(request.idempotency_key, _CallersKey) and self.status != _ELSEWHERE:
+                text += ". Retry only with the same idempotency key, within 5 minutes of the first attempt"
             return Unknown(text, self.status, self.code())
         return TableError(text, self.status, self.code())
 
@@ -206,6 +236,10 @@ class _Answer(NamedTuple):
         except (ValueError, KeyError, TypeError):
             pass
         return _Answer(self.node, 0, b"the response does not have a result for each operation")
+
+
+class _BusyAnswer(_Answer):
+    """The outcome of an attempt that timed out while its node was answering other calls."""
 
 
 class _Level(NamedTuple):

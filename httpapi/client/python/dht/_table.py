@@ -32,6 +32,7 @@ from ._watch import _Feed, _Watch
 
 _Self = TypeVar("_Self", bound="Union[Table, AsyncTable]")
 
+_DEFAULT_TIMEOUT = 60  # seconds
 _NODE_MAX_WAIT = 3600  # seconds; a node lets no request wait longer
 
 
@@ -42,12 +43,14 @@ class Table:
     """
 
     def __init__(self, *nodes: str, token: str = "", ca: Union[str, os.PathLike[str]] = "",
-                 timeout: _Time = 60, retry_all_writes: bool = False) -> None:
+                 timeout: Optional[_Time] = _DEFAULT_TIMEOUT, retry_all_writes: bool = False) -> None:
         """Each node is host:port or https://host:port. Without any, it is DHT_ADDR, or else localhost:9876.
 
         ca is a file with the CA that signs the nodes' certificates. With it, host:port stands for
         https://host:port. DHT_TOKEN and DHT_CA are used if you give no token or ca. For mutual TLS, DHT_CERT
         and DHT_KEY are the client's files.
+
+        timeout is how long one request is retried. None means the default, a minute.
 
         retry_all_writes gives an idempotency key to puts, deletes and renewals without a condition, too. The
         cluster stores a receipt for each for some minutes, so they cost more.
@@ -65,7 +68,7 @@ class Table:
         self.close()
 
     def close(self) -> None:
-        """Closes the idle connections. The table remains usable."""
+        """Closes the idle connections. The table remains usable, and its locks and watches continue."""
         _run(self._core.close())
 
     # One key
@@ -111,7 +114,9 @@ class Table:
         With ttl="keep", it is deleted when the value before it would have been.
 
         Two conditions are possible: the key has this version ("*" for any), or it is absent. The node waits
-        up to `wait` until the key is absent.
+        up to `wait` until the key is absent. version=None is no condition: for a missing key, use absent.
+
+        If you retry, create one idempotency_key before the first attempt. See Unknown.
         """
         return _run(self._core.put(key, value, ttl=ttl, version=version, absent=absent, wait=wait,
                                    media_type=media_type, idempotency_key=idempotency_key))
@@ -122,6 +127,9 @@ class Table:
 
         If the sum would be beyond a limit, you get ConditionFailed, and nothing changes. ttl counts only if
         the key has no value yet.
+
+        If you retry, create one idempotency_key before the first attempt. Otherwise a retry after Unknown or
+        after your own deadline can add twice.
         """
         return _run(self._core.add(key, by, min=min, max=max, ttl=ttl, idempotency_key=idempotency_key))
 
@@ -162,6 +170,9 @@ class Table:
 
         If that takes longer than `wait`, you get ConditionFailed. None means for ever. If this process dies,
         the lock expires after ttl.
+
+        Losing the lock does not interrupt the block. Check lock.held before each step, and fence writes with
+        Op("check", key, version=lock.token) in a transaction.
         """
         return Lock(self, key, ttl, wait)
 
@@ -204,6 +215,9 @@ class Table:
         The result is what put, add, delete or read would return, or the error that it would raise. Some
         operations may fail while others do not. Operations of one key take effect in their order. A ttl is
         rounded up to whole seconds.
+
+        Errors of operations are returned, not raised, so check every result. Do not repeat a whole batch
+        that writes, because some of it may have taken effect. For safe retries, use atomic.
         """
         return _run(self._core.batch(operations))
 
@@ -213,6 +227,9 @@ class Table:
 
         It returns their results as batch does, and True for a check. If a condition or bound does not hold,
         you get CheckFailed.
+
+        If you retry, create one idempotency_key before the first attempt. Otherwise a retry after Unknown or
+        after your own deadline can apply the transaction twice.
         """
         return _run(self._core.atomic(operations, idempotency_key=idempotency_key))
 
@@ -226,6 +243,9 @@ class Table:
         After a conflict it all begins again, so change should have no side effects. When the table's timeout
         is over, you get CheckFailed. change may see values of different moments, so its exception is raised
         only if all of them were current together.
+
+        change gets only the listed keys, so records.get makes any other key look missing. Do not repeat an
+        update after Unknown or after your own deadline, because the change could apply twice.
         """
         _run(_Update(self._core, keys, change, may_await=False).run())
 
@@ -247,6 +267,9 @@ class Table:
         since is the id of a "synced" to resume from, or "now". A key's latest state comes at least once, but
         others may be skipped. After a "reset", the keys of its partition come again: those that have not by
         the next "synced" are gone. It survives failures as follow does.
+
+        The watch starts when you begin to iterate, so "now" misses writes between this call and that moment.
+        To see your own write, wait for the first "synced" before you write.
         """
         with contextlib.closing(_Feed(self._core._nodes, prefix, since)) as feed:
             while True:
@@ -261,20 +284,23 @@ class AsyncTable:
             async with table.lock("nightly") as lock: ...
             async for flags in table.follow("flags/"): ...
 
-    A cancelled call closes its connection, so a node stops waiting for it. A cancelled write may have taken
-    effect. If the node had not responded, the next call goes to another one.
+    A write that is cancelled, as by asyncio.wait_for, may have taken effect or may still do so, although the
+    error is no Unknown. If you retry, create one idempotency_key before the first attempt.
+
+    Many concurrent calls queue in the client. A call that is cancelled in the queue is never sent.
     """
 
     _acquisition: Optional[_Acquisition] = None  # Only a lock's own copy of a table has one.
 
     def __init__(self, *nodes: str, token: str = "", ca: Union[str, os.PathLike[str]] = "",
-                 timeout: _Time = 60, retry_all_writes: bool = False) -> None:
+                 timeout: Optional[_Time] = _DEFAULT_TIMEOUT, retry_all_writes: bool = False) -> None:
         if not all(isinstance(node, str) for node in nodes):
             raise TypeError('each node is an argument of its own: Table("a:9876", "b:9876")')
         addresses = nodes or (_setting("DHT_ADDR") or "localhost:9876").replace(",", " ").split()
         token = _header("the token", _trimmed(token) if token else _setting("DHT_TOKEN"))
         ca = os.fspath(ca) if ca else _setting("DHT_CA")
-        self._nodes = _Nodes(addresses, token, ca, _wait("timeout", timeout), self._network_type())
+        seconds = _DEFAULT_TIMEOUT if timeout is None else _wait("timeout", timeout)
+        self._nodes = _Nodes(addresses, token, ca, seconds, self._network_type())
         self._retry_all_writes = retry_all_writes
 
     def _network_type(self) -> type[_Network]:
@@ -290,7 +316,7 @@ class AsyncTable:
         await self.close()
 
     async def close(self) -> None:
-        """Closes the idle connections. The table remains usable."""
+        """Closes the idle connections. The table remains usable, and its locks and watches continue."""
         await self._nodes.network.close()
 
     # One key
@@ -324,7 +350,7 @@ class AsyncTable:
     async def put(self, key: str, value: _Value, *, ttl: Union[_Time, Literal["keep"], None] = None,
                   version: _Version = None, absent: bool = False, wait: _Time = 0,
                   media_type: str = "", idempotency_key: Optional[str] = None) -> int:
-        """See Table.put."""
+        """See Table.put. A put that is cancelled or times out may still take effect."""
         operation = _checked_put(key, value, ttl, version, absent, media_type)
         return await self._send_put(operation, _wait("wait", wait), _idempotency_key(idempotency_key))
 
@@ -359,12 +385,12 @@ class AsyncTable:
 
     async def add(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
                   ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> int:
-        """See Table.add."""
+        """See Table.add. A cancelled add may still take effect, so retries need one idempotency_key."""
         return (await self.increment(key, by, min=min, max=max, ttl=ttl, idempotency_key=idempotency_key)).sum
 
     async def increment(self, key: str, by: int = 1, *, min: Optional[int] = None, max: Optional[int] = None,
                         ttl: Optional[_Time] = None, idempotency_key: Optional[str] = None) -> Counter:
-        """See Table.increment."""
+        """See Table.increment. If cancelled, it may still take effect, as an add may."""
         add = _checked(Add(key, by, min, max, ttl))
         query: dict[str, object] = {"add": add.by, **add.bounds}
         if add.ttl is not None:
@@ -376,7 +402,7 @@ class AsyncTable:
 
     async def delete(self, key: str, *, version: _Version = None,
                      idempotency_key: Optional[str] = None) -> bool:
-        """See Table.delete."""
+        """See Table.delete. A delete that is cancelled or times out may still take effect."""
         delete = _checked(Op("delete", key, version=version))
         # A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
         first = _Request("POST", "/db", {"Content-Type": _NDJSON}, _line(delete), deletes=_path(key))
@@ -452,7 +478,10 @@ class AsyncTable:
         return table
 
     def lock(self, key: str, *, ttl: _Time = 30, wait: Optional[_Time] = None) -> AsyncLock:
-        """Returns a lock for an `async with` block. See Table.lock."""
+        """Returns a lock for an `async with` block. See Table.lock.
+
+        Limit the wait with `wait`. A deadline around the block would also cancel the work inside it.
+        """
         return AsyncLock(self, key, ttl, wait)
 
     def _begin_acquisition(self) -> _Acquisition:
@@ -494,12 +523,12 @@ class AsyncTable:
         return int((await self._nodes.send(_Request("GET", path, {"Accept": _NDJSON}))).body)
 
     async def batch(self, operations: Iterable[Union[Op, Add]]) -> list[Result]:
-        """See Table.batch."""
+        """See Table.batch. Errors of operations are returned, not raised, so check every result."""
         return await _Batch(self).run(operations)
 
     async def atomic(self, operations: Iterable[Union[Op, Add]], *,
                      idempotency_key: Optional[str] = None) -> list[Union[Record, int, None]]:
-        """See Table.atomic."""
+        """See Table.atomic. If cancelled, it may still take effect, so retries need one idempotency_key."""
         checked = list(map(_checked, operations))
         request = _lines_request(_ATOMIC, checked)._replace(idempotency_key=_idempotency_key(idempotency_key))
         if not checked:
@@ -516,7 +545,7 @@ class AsyncTable:
 
     async def update(self, keys: Iterable[str],
                      change: Callable[[Records], Union[Changes, Awaitable[Changes]]]) -> None:
-        """See Table.update. change may be a coroutine function."""
+        """See Table.update. change may be a coroutine function. A cancelled update may still take effect."""
         await _Update(self, keys, change, may_await=True).run()
 
     async def follow(self, prefix: str = "") -> AsyncGenerator[dict[str, bytes], None]:
@@ -526,7 +555,7 @@ class AsyncTable:
                 yield await watch.next_state()
 
     async def watch(self, prefix: str = "", *, since: str = "") -> AsyncGenerator[Event, None]:
-        """See Table.watch."""
+        """See Table.watch. The watch starts when you begin to iterate, also with since="now"."""
         with contextlib.closing(_Feed(self._nodes, prefix, since)) as feed:
             while True:
                 for event in await feed.next_events():

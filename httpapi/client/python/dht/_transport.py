@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import math
 import re
@@ -82,7 +83,7 @@ def _parse_status(line: str) -> tuple[int, bool]:
 class _Exchange:
     """A request and its response (RFC 9112). A truncated one raises OSError, a malformed one ValueError."""
 
-    def __init__(self, connection: _Connection, pool: list[_Connection], endpoint: _Endpoint,
+    def __init__(self, connection: _Connection, reuse: Callable[[_Connection], None], endpoint: _Endpoint,
                  on_quiet: Optional[Callable[[_Exchange, float], Awaitable[None]]] = None) -> None:
         self.endpoint = endpoint
         self._on_quiet = on_quiet  # gets the time left while nothing moves, and may raise to end the wait
@@ -91,8 +92,8 @@ class _Exchange:
         self.status = 0
         self.headers: dict[str, str] = {}
         self.ended = False  # lines has nothing more
-        self._connection = connection
-        self._pool = pool
+        self.connection = connection
+        self.reuse = reuse
         self.keeps_connection = False
         self._buffer = b""
         self._left: float = 0  # bytes of the body or the chunk; inf: until the connection closes
@@ -101,11 +102,12 @@ class _Exchange:
         self._unfinished = bytearray()  # the start of the body's next line
 
     def close(self) -> None:
-        """Returns the connection to the pool if exactly the response has been read, and else closes it."""
+        """Passes the connection on for reuse if exactly the response has been read, and else closes it."""
         if self.keeps_connection and not (self._left or self._is_chunked or self._buffer):
-            self._pool.append(self._connection)
+            self.connection.is_new = False
+            self.reuse(self.connection)
         else:
-            self._connection.close()
+            self.connection.close()
 
     async def send_request(self, head: bytes, body: bytes, timeout: float) -> None:
         until = time.monotonic() + timeout
@@ -116,7 +118,7 @@ class _Exchange:
         for rest in parts:
             while rest:
                 try:
-                    rest = rest[self._connection.send(rest, step):]
+                    rest = rest[self.connection.send(rest, step):]
                 except socket.timeout as error:
                     step = await self._next_step(error, until)
                 except (BrokenPipeError, ConnectionResetError):
@@ -129,7 +131,7 @@ class _Exchange:
         """Reports whether a read would return at once."""
         if self._input is None:
             try:
-                self._input = await self._connection.receive(0)
+                self._input = await self.connection.receive(0)
             except OSError as error:
                 _raise_if_from_signal(error)
                 if error.errno or not isinstance(error, socket.timeout):
@@ -144,7 +146,7 @@ class _Exchange:
             if isinstance(data, OSError):
                 raise data
             try:
-                data = data or await self._connection.receive(step)
+                data = data or await self.connection.receive(step)
             except socket.timeout as error:
                 step = await self._next_step(error, until)
                 continue
@@ -221,6 +223,15 @@ class _Exchange:
             if size > _MAX_BYTES:
                 raise ValueError(_TOO_LONG["detail"])
         return b"".join(pieces)
+
+    async def discard_response(self, method: str, timeout: float) -> None:
+        """Reads the rest of the response to a cancelled call, so that the connection can be reused."""
+        self._on_quiet = None
+        with contextlib.suppress(OSError, ValueError):
+            if self.status < 200:
+                await self.read_head(method, timeout)
+            while await self._read(timeout):
+                pass
 
     async def lines(self, timeout: float) -> Optional[list[dict[str, Any]]]:
         """Reads once, and returns the lines of JSON that this completes.

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Optional, Union
 from ._arguments import _checked
 from ._errors import CheckFailed, _raise_if_from_signal
 from ._lines import _found
+from ._queue import _Turns
 from ._records import Add, Op, Records
 from ._request import _lines_request
 
@@ -19,7 +20,11 @@ if TYPE_CHECKING:
 
 
 class _Update:
-    """One call of update: optimistic concurrency control."""
+    """One call of update: optimistic concurrency control.
+
+    Of all concurrent attempts to write a key, only one succeeds. A backlog of updates would therefore spend
+    its time on conflicts, and never drain. So after a conflict, the updates of a table take turns at the key.
+    """
 
     def __init__(self, table: AsyncTable, keys: Iterable[str], change: Callable[[Records], Any],
                  may_await: bool) -> None:
@@ -31,19 +36,61 @@ class _Update:
         self._may_await = may_await
         self._gets = [_checked(Op("get", key)) for key in keys]
         self._read: Records = {}
+        self._written: list[str] = []  # the keys that the last attempt has read and tried to change
+        self._network = table._nodes.network
+        self._until = time.monotonic() + table._nodes.timeout
+        self._backoff = 0.004
+        self._conflict: Optional[CheckFailed] = None  # the latest
+        self._is_done = False
 
     async def run(self) -> None:
-        nodes = self._table._nodes
-        until = time.monotonic() + nodes.timeout
-        backoff = 0.004
-        while conflict := await self._attempt():
-            if time.monotonic() > until:
-                raise conflict
-            await nodes.network.sleep(random.uniform(0, backoff))
-            backoff = min(2 * backoff, 0.25)
+        key = await self._step(may_defer=True)
+        while not self._is_done:
+            key = await (self._step() if key is None else self._steps_in_turn(key))
 
-    async def _attempt(self) -> Optional[CheckFailed]:
-        """Returns the conflict, if a key was changed meanwhile."""
+    async def _steps_in_turn(self, key: str) -> Optional[str]:
+        """Waits for a turn at a key, and then makes attempts for as long as they conflict on that key."""
+        waiter = self._network.waiter()
+        if not waiter:
+            return None
+
+        contended = self._network.contended_keys()
+        turns = contended.setdefault(key, _Turns(1))
+        try:
+            with turns.joined(waiter):
+                await turns.wait(waiter, self._until)
+                if self._conflict and not waiter.is_served():
+                    raise self._conflict
+                while (next_key := await self._step()) == key:
+                    pass
+                return next_key
+        finally:
+            if not turns.is_in_use():
+                contended.pop(key, None)
+
+    async def _step(self, may_defer: bool = False) -> Optional[str]:
+        """Makes one attempt. Returns the key at which the next attempt must take its turn, if any."""
+        prepared = await self._prepare()
+        if may_defer:
+            contended = self._network.contended_keys()
+            for key in self._written:
+                if key in contended:
+                    return key
+
+        conflict = prepared if isinstance(prepared, CheckFailed) else await self._commit(prepared)
+        if not conflict:
+            self._is_done = True
+            return None
+        if time.monotonic() > self._until:
+            raise conflict
+
+        self._conflict = conflict
+        await self._network.sleep(random.uniform(0, self._backoff))
+        self._backoff = min(2 * self._backoff, 0.25)
+        return conflict.key if conflict.key in self._written else None  # Readers do not exclude each other.
+
+    async def _prepare(self) -> Union[list[Union[Op, Add]], CheckFailed]:
+        """Reads the keys, and returns the changes, or the conflict that made the caller's function fail."""
         lines = (await self._table._nodes.send(_lines_request("/db", self._gets))).lines if self._gets else []
         self._read = {get.key: _found(get.key, line) for get, line in zip(self._gets, lines)}
 
@@ -56,6 +103,12 @@ class _Update:
             _raise_if_from_signal(error)
             return await self._raise_unless_stale(error)
 
+        changed = (operation.key for operation in operations if not _only_reads(operation))
+        self._written = [key for key in changed if key in self._read]
+        return operations
+
+    async def _commit(self, operations: list[Union[Op, Add]]) -> Optional[CheckFailed]:
+        """Returns the conflict, if a key was changed meanwhile."""
         try:
             await self._table.atomic(self._guard(operations))
         except CheckFailed as failed:
@@ -87,6 +140,10 @@ class _Update:
             version = self._version(operation.key)
             operations[i] = operation._replace(version=version, absent=version is None)
         return operations
+
+
+def _only_reads(operation: Union[Op, Add]) -> bool:
+    return isinstance(operation, Op) and operation.op in ("get", "check")
 
 
 def _operations(changes: Any) -> list[Union[Op, Add]]:

@@ -146,22 +146,6 @@ class FailoverTest(unittest.TestCase):
                 self.assertEqual(await table.get("k"), b"1")
         asyncio.run(main())
 
-    def test_cancelled_waiters_pass_their_turn_on(self) -> None:
-        async def main() -> None:
-            semaphores = dht._queue._Semaphores()
-            await semaphores.acquire("k", 1)
-            early, late, last = [asyncio.create_task(semaphores.acquire("k", 1)) for _ in range(3)]
-            await asyncio.sleep(0)
-
-            early.cancel()
-            semaphores.release("k")
-            late.cancel()
-            await last
-            semaphores.release("k")
-
-            self.assertFalse(any(vars(semaphores).values()))
-        asyncio.run(main())
-
     def test_goes_elsewhere_if_uvloop_has_closed_a_new_connection(self) -> None:
         async def main() -> None:
             closed = dht._network._AsyncConnection()
@@ -170,7 +154,7 @@ class FailoverTest(unittest.TestCase):
 
             async with dht.AsyncTable(*self.addresses) as table:
                 await table.get("k")
-                with mock.patch("dht._AsyncNetwork.take", side_effect=[closed] + 9 * [None]):
+                with mock.patch("dht._pool._Pool.take", side_effect=[closed] + 9 * [None]):
                     self.assertEqual(await table.get("k"), b"2")
         asyncio.run(main())
 
@@ -185,10 +169,10 @@ class FailoverTest(unittest.TestCase):
         self.table.get("k")
         network = self.table._core._nodes.network
 
-        with mock.patch.dict(vars(dht._network), contextlib=None, _close_all=None):
+        with mock.patch.dict(vars(dht._pool), contextlib=None):
             network.__del__()
 
-        self.assertEqual(network.pool(self.first.address), [])
+        self.assertEqual(network.pool(self.first.address).idle, [])
 
     def test_starts_no_thread_that_a_fork_could_catch(self) -> None:
         def start(thread: threading.Thread) -> None:

@@ -93,7 +93,7 @@ class IdleTest(unittest.TestCase):
     def test_sends_no_request_until_other_ready_tasks_have_run(self) -> None:
         async def test(node: Node) -> None:
             connection = await node.put()
-            idle, = node.table._nodes.network.pool(node.address)
+            idle, = node.table._nodes.network.pool(node.address).idle
 
             with mock.patch.object(idle, "send", wraps=idle.send) as send:
                 put = asyncio.ensure_future(node.put(connection))
@@ -122,7 +122,7 @@ class IdleTest(unittest.TestCase):
     def test_sees_a_notice_that_tls_has_read_while_paused(self):
         async def test(node):
             connection = await node.put()
-            idle, = node.table._nodes.network.pool(node.address)
+            idle, = node.table._nodes.network.pool(node.address).idle
             idle.data_received(b"the reader")
             idle.data_received(b"is behind")
             await idle.receive(0)

@@ -347,7 +347,7 @@ class AsyncTableTest(unittest.TestCase):
                 await table.atomic(adds)
                 await asyncio.gather(*(table.atomic(order) for order in [adds, adds, adds[::-1]]))
 
-        with mock.patch("dht._queue._MAX_REQUESTS_PER_KEY", 1):
+        with mock.patch("dht._slots._MAX_REQUESTS_PER_KEY", 1):
             asyncio.run(asyncio.wait_for(main(), 30))
 
     def test_lock_excludes_tasks_that_share_it(self):

@@ -1,0 +1,129 @@
+"""The idle connections to a node, and the limit on opening new ones."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import socket
+import time
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Optional, get_args
+
+from ._queue import _HUNG_AFTER, _Turns, _Waiter
+from ._request import _Lane
+
+if TYPE_CHECKING:
+    from ._network import _Connection
+
+_NEAR_DIALS = 4  # concurrent dials per lane to a nearby node
+_FAR_DIALS = 64  # the same to the most distant node
+_DIAL_COST = 0.0015  # seconds; roughly the CPU time of a handshake
+
+# A write that is sent just as the node closes the connection has an unknown outcome, so the client stops
+# using a connection first. Nodes wait 180 s, but older releases only 10 s for the first request.
+_MAX_IDLE = 150  # seconds
+_MAX_UNUSED = 5  # seconds
+
+
+class _Pool:
+    """The connections of one process or event loop to one address.
+
+    A TLS handshake costs as much as a dozen requests, and a timeout closes a connection. If every call
+    without a connection dialled, the handshakes would cause further timeouts, and the client would never
+    recover. So only a few calls dial at once. The others wait for a free connection or a turn to dial,
+    whichever comes first.
+    """
+
+    def __init__(self) -> None:
+        self.idle: list[_Connection] = []
+        self.hung_after = _HUNG_AFTER  # in seconds; longer for a distant node
+        self._quickest_dial = math.inf  # in seconds
+        self._lanes = {lane: _Turns(_NEAR_DIALS) for lane in get_args(_Lane)}
+
+    def put(self, connection: _Connection) -> None:
+        connection.expires_at = time.monotonic() + (_MAX_UNUSED if connection.is_new else _MAX_IDLE)
+        self.idle.append(connection)
+        for turns in self._lanes.values():
+            if turns.queue.waiters:
+                turns.hand_out(self.idle)
+
+    async def take(self) -> Optional[_Connection]:
+        """Returns an idle connection that the node has not closed, if there is one."""
+        while self.idle:
+            try:
+                connection = self.idle.pop()
+            except IndexError:  # Another thread has taken the last one.
+                break
+
+            if await self._check(connection):
+                return connection
+        return None
+
+    async def take_or_dial(self, lane: _Lane, waiter: _Waiter, until: float,
+                           dial: Callable[[float, _Waiter], Awaitable[_Connection]],
+                           ) -> Optional[_Connection]:
+        """Waits for a connection, or raises OSError. Returns None if it was handed a closed connection."""
+        turns = self._lanes[lane]
+        try:
+            with turns.joined(waiter):
+                turns.hand_out(self.idle)  # Another thread may have just returned a connection.
+                await turns.wait(waiter, until)
+
+                begun = time.monotonic()
+                if begun >= until:
+                    raise socket.timeout("timed out")
+                if not waiter.connection:
+                    cpu_before = time.thread_time()
+                    connection = await dial(until - begun, waiter)
+                    self._note_dial(time.monotonic() - begun, time.thread_time() - cpu_before)
+                    return connection
+        except BaseException:
+            if waiter.connection:
+                self.put(waiter.connection)
+            raise
+        return waiter.connection if await self._check(waiter.connection) else None
+
+    def inherit(self, dial: asyncio.Future[_Connection], waiter: _Waiter) -> None:
+        """Takes over the dial of a cancelled call, which keeps that call's turn."""
+        def finish(_: object) -> None:
+            if not dial.cancelled() and not dial.exception():
+                self.put(dial.result())
+            for turns in self._lanes.values():
+                turns.end(waiter)
+
+        waiter.keeps_turn = True
+        dial.add_done_callback(finish)
+
+    def close(self) -> None:
+        with contextlib.suppress(IndexError):  # Another thread may take the last one.
+            while True:
+                self.idle.pop().close()
+
+    async def _check(self, connection: _Connection) -> bool:
+        """Reports whether an idle connection is usable, and closes it otherwise."""
+        try:
+            if time.monotonic() < connection.expires_at and await connection.is_quiet():
+                return True
+        except asyncio.CancelledError:  # Unlike a signal, a cancellation cannot interrupt a read.
+            self.put(connection)
+            raise
+        except BaseException:
+            connection.close()
+            raise
+        connection.close()
+        return False
+
+    def _note_dial(self, seconds: float, cpu_seconds: float) -> None:
+        """Scales the limits with the node's distance, so that network delay does not slow down a burst.
+
+        The limit is the number of handshakes that would have fitted in the idle time of the quickest dial.
+        """
+        if seconds >= self._quickest_dial:
+            return
+
+        self._quickest_dial = seconds
+        self.hung_after = max(_HUNG_AFTER, 2 * seconds)
+        for turns in self._lanes.values():
+            turns.limit = min(max(_NEAR_DIALS, int((seconds - cpu_seconds) / _DIAL_COST)), _FAR_DIALS)
+            turns.duration = self.hung_after

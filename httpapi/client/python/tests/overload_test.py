@@ -1,0 +1,456 @@
+"""Tests queues, dials and outcomes against fake connections, in simulated time. See tests/e2e/sdk."""
+
+import asyncio
+import contextlib
+import functools
+import json
+import math
+import random
+import selectors
+import socket
+import threading
+import unittest
+from collections.abc import Awaitable, Callable, Coroutine
+from types import SimpleNamespace
+from typing import Any, Optional
+from unittest import mock
+
+import dht
+
+
+class Clock(selectors.SelectSelector):
+    """Advances the time whenever the event loop would sleep."""
+
+    now = 0.0
+
+    def select(self, timeout: Optional[float] = None) -> list[Any]:
+        assert timeout is not None and self.now < 3600, "the test is stuck"
+        self.now += timeout + 1e-7
+        return []
+
+
+class Nodes:
+    """Serves every address. Keys that begin with "stuck" get no response."""
+
+    def __init__(self) -> None:
+        self.clock = Clock()
+        self.round_trip = 0.002
+        self.service_time = 0.0
+        self.is_frozen: Callable[[str], bool] = lambda host: False
+        self.hung_dials = 0  # This many of the next dials hang.
+        self.failures: list[Optional[int]] = []  # statuses of the next calls; 0 breaks the connection
+        self.detail = ""  # the body of those failures
+        self.dials: list[str] = []  # hosts
+        self.dialling = self.most_dialling = 0
+        self.calls: list[tuple[str, str, bytes]] = []  # host, path and body
+        self.version = 1  # of the key "u", which updates use
+        self.conflicts = 0
+
+    async def dial(self, protocol: Callable[[], Any], host: str, port: int, ssl: object) -> tuple[Any, Any]:
+        self.dials.append(host)
+        self.dialling += 1
+        self.most_dialling = max(self.most_dialling, self.dialling)
+        hangs = self.hung_dials > 0 or self.is_frozen(host)
+        self.hung_dials = max(0, self.hung_dials - 1)
+        try:
+            await asyncio.sleep(3600 if hangs else 2 * self.round_trip)
+        finally:
+            self.dialling -= 1
+
+        transport = Transport(self, host, protocol())
+        return transport, transport.protocol
+
+    def answer(self, host: str, path: str, body: bytes) -> tuple[int, str]:
+        if not path.startswith("/db"):
+            return 200, '{"cluster": "c", "level": 12}'
+        self.calls.append((host, path, body))
+        if self.failures and (status := self.failures.pop(0)) is not None:
+            return status, self.detail
+        if path not in ("/db", "/db?atomic"):
+            return 200, "1" if "?add" in path else path
+
+        lines = [json.loads(line) for line in body.splitlines()]
+        status = 200
+        if any(line.get("if-match") not in (None, f'"{self.version}"') for line in lines):
+            self.conflicts += 1
+            status = 412
+        elif any(line["op"] == "put" and "if-match" in line for line in lines):
+            self.version += 1
+        return status, len(lines) * f'{{"status": {status}, "value": "", "etag": "{self.version}"}}\n'
+
+    def hosts(self) -> set[str]:
+        return {host for host, _, _ in self.calls}
+
+
+class Transport(asyncio.Transport):
+    def __init__(self, nodes: Nodes, host: str, protocol: Any) -> None:
+        super().__init__({"socket": SimpleNamespace(fileno=lambda: 0, setsockopt=lambda *_: None)})
+        self.nodes, self.host, self.protocol = nodes, host, protocol
+        self.is_closed = False
+        protocol.connection_made(self)
+
+    def is_closing(self) -> bool:
+        return self.is_closed
+
+    def abort(self) -> None:
+        self.is_closed = True
+        self.protocol.connection_lost(None)
+
+    def write(self, data: Any) -> None:
+        nodes = self.nodes
+        path = data.split()[1].decode()
+        status, body = nodes.answer(self.host, path, data.partition(b"\r\n\r\n")[2])
+        response = (f"HTTP/1.1 {status}\r\nDHT-Cluster: c\r\nDHT-Served-By: a\r\nETag: 7\r\n"
+                    f"Content-Length: {len(body)}\r\n\r\n{body}")
+        if not status:
+            self.abort()
+        elif not nodes.is_frozen(self.host) and "stuck" not in path:
+            delay = nodes.round_trip + nodes.service_time
+            asyncio.get_running_loop().call_later(delay, self.protocol.data_received, response.encode())
+
+
+def simulated(test: Callable[[Any, Nodes, dht.AsyncTable], Awaitable[None]]) -> Callable[[Any], None]:
+    """Runs a test with a table that has the addresses a and b, and one connection to a."""
+    async def main(self: unittest.TestCase, nodes: Nodes) -> None:
+        table = dht.AsyncTable("a", "b")
+        try:
+            await table.add("k")
+            nodes.calls.clear()
+            nodes.dials.clear()
+            await test(self, nodes, table)
+        finally:
+            others = asyncio.all_tasks() - {asyncio.current_task()}
+            for task in others:
+                task.cancel()
+            await asyncio.gather(*others, return_exceptions=True)
+
+    @functools.wraps(test)
+    def run(self: unittest.TestCase) -> None:
+        random.seed(1)
+        nodes = Nodes()
+        with contextlib.ExitStack() as stack:
+            loop = stack.enter_context(contextlib.closing(asyncio.SelectorEventLoop(nodes.clock)))
+            clocks = {"monotonic": lambda: nodes.clock.now, "time": lambda: 0, "thread_time": lambda: 0}
+            stack.enter_context(mock.patch.multiple("time", **clocks))
+            stack.enter_context(mock.patch.object(loop, "create_connection", nodes.dial))
+            stack.enter_context(mock.patch("select.poll", None))
+            stack.enter_context(mock.patch("dht._balancer._SPREAD_AFTER", math.inf))
+            loop.run_until_complete(main(self, nodes))
+    return run
+
+
+def start(call: Coroutine[Any, Any, Any], deadline: float = 3600) -> "asyncio.Task[Any]":
+    task = asyncio.create_task(call)
+    asyncio.get_running_loop().call_later(deadline, task.cancel)
+    return task
+
+
+async def successes(tasks: "list[asyncio.Task[Any]]") -> int:
+    await asyncio.wait(tasks)
+    return len([task.result() for task in tasks if not task.cancelled()])
+
+
+async def offer(call: Callable[[int], Coroutine[Any, Any, Any]], rate: int, seconds: int,
+                deadline: float) -> int:
+    """Runs an open loop, and returns how many calls of its last second succeeded."""
+    tasks = []
+    for i in range(rate * seconds):
+        tasks.append(start(call(i), deadline))
+        await asyncio.sleep(1 / rate)
+    await successes(tasks)
+    return await successes(tasks[-rate:])
+
+
+async def hold(table: dht.AsyncTable, key: str, seconds: float = 0) -> None:
+    async with table.lock(key, ttl=1):
+        await asyncio.sleep(seconds)
+
+
+class QueueTest(unittest.TestCase):
+    """With a service time of 0.2 s, the 64 slots allow about 320 calls a second."""
+
+    @simulated
+    async def test_spike_spares_goodput_locks_and_patient_calls(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        nodes.service_time = 0.2
+        spike = start(offer(lambda i: table.get(f"k{i}"), rate=640, seconds=5, deadline=0.5))
+        await asyncio.sleep(1)
+        patient = [start(table.get(f"patient{i}"), deadline=2) for i in range(100)]
+
+        await hold(table, "lock", seconds=2)
+
+        self.assertEqual(await successes(patient), 100)
+        self.assertGreater(await spike, 280)
+        self.assertEqual({host for host, path, _ in nodes.calls if path != "/db/lock"}, {"a"})
+
+    @simulated
+    async def test_writes_to_one_key_keep_their_order_in_a_spike(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        def write(i: int) -> Coroutine[Any, Any, Any]:
+            put = dht.Op("put", f"k{i % 50}", f"<{i}>")
+            if i % 3:
+                return table.put(put.key, put.value)
+            return table.batch([put]) if i % 9 == 0 else table.atomic([put])
+
+        nodes.service_time = 0.2
+        await asyncio.gather(*(table.get(f"k{i}") for i in range(64)))
+        nodes.calls.clear()
+        await offer(write, rate=640, seconds=2, deadline=0.5)
+
+        sent = [int(body.partition(b"<")[2].partition(b">")[0]) for _, _, body in nodes.calls]
+        self.assertNotEqual(sent, sorted(sent))
+        for key in range(50):
+            of_key = [i for i in sent if i % 50 == key]
+            self.assertEqual(of_key, sorted(of_key))
+
+    @simulated
+    async def test_queue_returns_to_call_order_when_timeouts_stop(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        nodes.service_time = 1
+        first = [start(table.get(f"first{i}")) for i in range(65)]
+        await successes([start(table.get("impatient"), deadline=0.3)])
+        await asyncio.sleep(0.65)
+
+        await successes(first + [start(table.get(f"k{i:02}")) for i in range(20)])
+
+        paths = [path for _, path, _ in nodes.calls[65:]]
+        self.assertEqual(paths, [f"/db/k{i:02}" for i in range(20)])
+
+    @simulated
+    async def test_random_cancellations_leak_nothing_and_mix_up_no_responses(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        async def get(key: str) -> None:
+            self.assertEqual(await table.get(key), f"/db/{key}".encode())
+
+        for _ in range(5):
+            await table.close()
+            keys = [random.choice(["hot", f"k{i}"]) for i in range(300)]
+            await successes([start(get(key), deadline=random.randrange(1, 15) * 0.002) for key in keys])
+            await asyncio.sleep(0.0001)
+
+            self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
+            self.assertFalse(any(vars(table._nodes.network._slots()).values()))
+
+    @simulated
+    async def test_watch_and_renewal_do_not_queue_behind_ordinary_calls(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        nodes.hung_dials = 4
+        for i in range(100):
+            start(table.get(f"stuck{i}"))
+        await asyncio.sleep(0.01)
+
+        calls = [table.renew("k", 9, version=7), table.wait("k"), dht._watch._Feed(table._nodes, "").open()]
+
+        self.assertEqual(await successes([start(call, deadline=0.1) for call in calls]), 3)
+
+    @simulated
+    async def test_backlog_of_updates_conflicts_once_per_update(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        nodes.service_time = 0.01
+        backlog = [start(table.update(["u"], lambda _: {"u": "v"})) for _ in range(100)]
+        await asyncio.sleep(0.2)
+
+        await offer(lambda _: table.update(["u"], lambda _: {"u": "v"}), rate=30, seconds=2, deadline=60)
+        await successes(backlog)
+
+        self.assertEqual(nodes.version, 1 + 160)
+        self.assertLess(nodes.conflicts, 110)
+        self.assertEqual(table._nodes.network.contended_keys(), {})
+
+    @simulated
+    async def test_updates_that_only_read_a_changed_key_stay_concurrent(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        async def change(_: dht.Records) -> dht.Changes:
+            await asyncio.sleep(0.1)
+            nodes.version = 2
+            return [dht.Op("check", "u"), dht.Op("put", "other")]
+
+        self.assertEqual(await successes([start(table.update(["u"], change), 0.5) for _ in range(20)]), 20)
+
+
+class PoolTest(unittest.TestCase):
+    @simulated
+    async def test_burst_to_a_near_node_dials_few_connections_at_once(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        for call in table.get, table.wait:
+            await table.close()
+            await asyncio.gather(*(call(f"k{i}") for i in range(200)))
+        self.assertEqual(nodes.most_dialling, 4)
+
+    @simulated
+    async def test_burst_to_a_distant_node_dials_all_connections_at_once(
+            self, nodes: Nodes, _: dht.AsyncTable) -> None:
+        nodes.round_trip = 0.05
+        table = dht.AsyncTable("a")
+        await table.get("k")
+
+        await asyncio.gather(*(table.get(f"k{i}") for i in range(64)))
+
+        self.assertEqual(nodes.most_dialling, 63)
+
+    @simulated
+    async def test_busy_process_does_not_take_a_near_node_for_a_distant_one(
+            self, nodes: Nodes, _: dht.AsyncTable) -> None:
+        nodes.round_trip = 0.05
+        table = dht.AsyncTable("a")
+        with mock.patch("time.thread_time", lambda: nodes.clock.now):
+            await asyncio.gather(*(table.get(f"k{i}") for i in range(64)))
+        self.assertEqual(nodes.most_dialling, 4)
+
+    @simulated
+    async def test_hung_dials_behind_one_address_lose_their_turn(
+            self, nodes: Nodes, _: dht.AsyncTable) -> None:
+        nodes.hung_dials = 8
+        table = dht.AsyncTable("a")
+        self.assertEqual(await successes([start(table.get(f"k{i}"), deadline=1) for i in range(20)]), 12)
+
+    @simulated
+    async def test_dial_outlives_its_call_and_keeps_its_turn(self, nodes: Nodes, _: dht.AsyncTable) -> None:
+        nodes.round_trip = 0.05
+        table = dht.AsyncTable("a")
+
+        goodput = await offer(lambda i: table.get(f"k{i}"), rate=200, seconds=2, deadline=0.08)
+
+        self.assertEqual((goodput, nodes.most_dialling), (200, 4))
+
+    @simulated
+    async def test_backlog_of_writes_to_one_key_keeps_its_connections(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        nodes.service_time = 0.2
+        await offer(lambda _: table.put("k", "v"), rate=500, seconds=2, deadline=0.5)
+        self.assertEqual(nodes.dials, 47 * ["a"])
+
+    @simulated
+    async def test_timeouts_on_a_stuck_key_spare_other_keys_and_the_node(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        start(offer(lambda _: table.put("stuck", "v"), rate=500, seconds=2, deadline=0.25))
+
+        goodput = await offer(lambda i: table.get(f"k{i}"), rate=100, seconds=2, deadline=0.25)
+
+        self.assertEqual((goodput, nodes.hosts()), (100, {"a"}))
+        self.assertLess(len(nodes.dials), 450)
+
+    @simulated
+    async def test_only_the_overdue_call_leaves_a_busy_node(self, nodes: Nodes, _: dht.AsyncTable) -> None:
+        table = dht.AsyncTable("a", "b", timeout=2)
+        start(table.get("stuck"), deadline=0.9)
+
+        await offer(lambda i: table.get(f"k{i}"), rate=100, seconds=1, deadline=1)
+
+        self.assertEqual([path for host, path, _ in nodes.calls if host == "b"], ["/db/stuck"])
+
+    @simulated
+    async def test_busy_client_leaves_a_frozen_node(self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        nodes.is_frozen = lambda host: host == "a"
+        self.assertGreater(await offer(lambda i: table.get(f"k{i}"), rate=100, seconds=1, deadline=0.1), 70)
+
+    @simulated
+    async def test_own_pause_does_not_count_against_the_node(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        call = start(table.get("k"), deadline=1)
+        await asyncio.sleep(0.001)
+        nodes.clock.now += 2
+        self.assertEqual(await successes([call]), 0)
+
+        await table.get("k")
+
+        self.assertEqual(nodes.hosts(), {"a"})
+
+    @simulated
+    async def test_idle_connection_is_replaced_before_the_node_closes_it(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        for seconds, dials in (60, 0), (120, 0), (179, 1):
+            await asyncio.sleep(seconds)
+            await table.put("k", "v")
+            self.assertEqual(len(nodes.dials), dials, seconds)
+
+    @simulated
+    async def test_unused_connection_is_replaced_before_an_older_node_closes_it(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        start(table.wait("stuck"), deadline=0.1)
+        start(table.get("k"), deadline=0.001)
+        await asyncio.sleep(9.9)
+
+        await table.put("k", "v")
+
+        self.assertEqual(nodes.dials, ["a", "a"])
+
+    def test_threads_take_turns_to_dial(self) -> None:
+        def dial(*_: object) -> None:
+            dials.append(may_fail.is_set())
+            arrivals.release()
+            may_fail.wait()
+            raise ConnectionRefusedError
+
+        def sleep(waiter: Any, seconds: float) -> Awaitable[None]:
+            if waiter not in sleepers:
+                sleepers.add(waiter)
+                arrivals.release()
+            return real_sleep(waiter, seconds)
+
+        def get() -> None:
+            with contextlib.suppress(dht.TableError):
+                table.get("k")
+
+        dials, sleepers, arrivals, may_fail = [], set(), threading.Semaphore(0), threading.Event()
+        real_sleep = dht._queue._ThreadWaiter.sleep
+        table = dht.Table("a")
+        threads = [threading.Thread(target=get) for _ in range(20)]
+        with mock.patch.object(socket, "create_connection", dial), mock.patch("time.monotonic", lambda: 0):
+            with mock.patch("dht._queue._ThreadWaiter.sleep", sleep):
+                for thread in threads:
+                    thread.start()
+                    arrivals.acquire()
+                may_fail.set()
+                for thread in threads:
+                    thread.join()
+
+        self.assertEqual(dials, 4 * [False] + 16 * [True])
+
+
+class OutcomeTest(unittest.TestCase):
+    @simulated
+    async def test_timeout_of_none_is_the_default(self, nodes: Nodes, _: dht.AsyncTable) -> None:
+        nodes.service_time = 50
+        self.assertEqual(await dht.AsyncTable("a", timeout=None).put("k", "v"), 7)
+
+    @simulated
+    async def test_unknown_advises_a_retry_only_with_the_callers_key(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        for advice in "try again", "read before you try again", "send the request again with the same key":
+            for key in None, "mine":
+                nodes.failures, nodes.detail = 1000 * [504], f"timed out; {advice}"
+                with self.assertRaises(dht.Unknown) as raised:
+                    await dht.AsyncTable("a", timeout=1).add("k", idempotency_key=key)
+
+                self.assertIn("timed out (status 504)", str(raised.exception))
+                self.assertEqual("retry" in str(raised.exception).lower(), bool(key), raised.exception)
+
+    @simulated
+    async def test_lost_renewal_stays_unknown_after_later_refusals(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        for nodes.failures in [0, 400, 403], [0, 421, 421]:
+            with self.assertRaises(dht.Unknown):
+                await table.in_one_cluster().renew("k", 9, version=7)
+
+    @simulated
+    async def test_granted_lock_is_released_if_its_first_renewal_fails(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        for release, kind in (None, dht.TableError), (401, dht.Unknown):
+            nodes.failures = [0, None, None, 401, release]  # a lost write, a read, the grant, a renewal
+            with self.assertRaises(dht.TableError) as raised:
+                await hold(table, "k")
+            self.assertEqual((type(raised.exception), nodes.failures), (kind, []))
+
+    @simulated
+    async def test_cancelled_lock_is_revoked_only_if_it_was_sent(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        for requests in 3, 0:  # the acquisition, the revocation and a read
+            await successes([start(hold(table, "k"), deadline=0.001)])
+            self.assertEqual(len(nodes.calls), requests)
+
+            nodes.calls.clear()
+            await table.close()
+
+
+unittest.main()
