@@ -83,6 +83,8 @@ func (r *localReplica) awaitsBypassed() bool {
 
 // HasCaughtUp reports whether every replica assigned to this node is in sync, or has all the entries that its primary
 // had at the first Query. The partition map cannot show this for a bypassed node, which stays out of the in-sync sets.
+// A replica also counts as caught up if its primary is unresponsive, or if it is usable and was in sync earlier in this
+// run.
 func (n *Node) HasCaughtUp() bool {
 	return n.up && !slices.ContainsFunc(n.replicas, func(r *localReplica) bool {
 		if r == nil || r.inSync() || !slices.Contains(r.row.Target, n.cfg.Self) {

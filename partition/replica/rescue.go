@@ -31,7 +31,8 @@ import (
 //     That list may grow to about 1/8 of the partition. Once it overflows, the rollback may go unnoticed, and deleted
 //     keys may come back.
 //   - Deletes are rescued only if they are still in the log of the returning replica.
-//   - Without any proof, a crashed node's last second of writes is lost silently.
+//   - Without any proof, the writes that a crashed node had not yet recorded as committed are lost silently. Recording
+//     that takes about two seconds in an idle partition (see persistCommits).
 //   - A key may come back if it was changed after the image was taken, and then deleted on the restored node.
 //   - A key may also come back if it is deleted between two imports of it. That happens when two replicas return, or
 //     when one restarts and repeats its last batch.
