@@ -279,6 +279,6 @@ func (r *Raft) fence(found Divergence) {
 
 	r.cancel(ErrClosed)
 	if err := r.raft.Close(); err != nil {
-		r.log.Warn("stop Raft", "error", err)
+		r.log.Warn("cannot stop Raft", "error", err)
 	}
 }

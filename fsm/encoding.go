@@ -46,7 +46,7 @@ func unseal(b []byte, v any) error {
 	case len(b) < headerLen || checksum(b[0], b[headerLen:]) != binary.BigEndian.Uint32(b[checksumOffset:]):
 		return fmt.Errorf("%w: %d bytes fail their checksum", errCorrupt, len(b))
 	case b[0] != formatVersion:
-		return fmt.Errorf("%w: format %d, this one knows %d", ErrNewerFormat, b[0], formatVersion)
+		return fmt.Errorf("%w: format %d, but this release reads format %d", ErrNewerFormat, b[0], formatVersion)
 	}
 	if err := json.Unmarshal(b[headerLen:], v); err != nil {
 		return fmt.Errorf("%w: %w", errCorrupt, err)

@@ -109,7 +109,7 @@ func (r *Raft) reportHealth(m *partition.Map, d *failureDetector) bool {
 		if err == nil || !errors.As(err, &refusal) {
 			return err == nil
 		}
-		r.log.Debug("word on a peer refused", "peer", p.ID, "error", err)
+		r.log.Debug("a change of a peer's state was rejected", "peer", p.ID, "error", err)
 	}
 	return false
 }

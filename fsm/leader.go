@@ -121,7 +121,7 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		ctx, cancel := context.WithTimeout(r.ctx, stepTimeout)
 		defer cancel()
 		if err := r.handOver(ctx); err != nil {
-			r.log.Warn("leadership not handed over", "error", err)
+			r.log.Warn("cannot hand over the Raft leadership", "error", err)
 		}
 	}
 	return true

@@ -135,7 +135,7 @@ func checkGap(log *raftfix.Store, upto, newest uint64) error {
 	}
 	last, err := log.LastIndex()
 	if err == nil && (first > upto+1 || max(last, upto) < newest) {
-		err = fmt.Errorf("%w (its log has the entries from %d to %d, and what can be read before them ends with entry %d)",
+		err = fmt.Errorf("%w (the log has entries %d to %d, but the newest readable snapshot ends at entry %d)",
 			ErrDamaged, first, last, upto)
 	}
 	return err

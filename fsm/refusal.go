@@ -28,25 +28,25 @@ const (
 )
 
 var refusals = [...]string{
-	ErrVoid:        "number not above the proposer's last",
+	ErrVoid:        "the proposal is a duplicate, or was superseded by a later proposal",
 	ErrInvalid:     "malformed command",
 	ErrUnknownPeer: "not a peer of this cluster",
-	ErrStale:       "not the peer's present incarnation",
+	ErrStale:       "the command refers to another incarnation (start) of the peer",
 	ErrNameTaken:   "the name is taken by a live peer",
 	ErrIDTaken:     "the id is taken by another peer",
 	ErrDeparting:   "the cluster is about to join another one",
-	ErrBarred:      "the join was aborted or is over",
-	ErrJoined:      "the join has gone through",
+	ErrBarred:      "the join was aborted or has already ended",
+	ErrJoined:      "the join has already succeeded",
 	ErrNotAlone:    "the cluster has other peers",
 	ErrLastPeer:    "no other active peer would remain",
-	ErrLastCopy:    "the peer is down with the only in-sync replica of a partition",
+	ErrLastCopy:    "the peer is down, and has the only in-sync replica of a partition",
 	ErrNotDown:     "the peer is not down",
-	ErrOldRelease:  "the cluster uses features of a newer release: start this node with the release of the others",
-	ErrNoZone:      "this node has no zone, and each node of the cluster has one: start it with the zone where it is, such as --zone eu-1a",
+	ErrOldRelease:  "the cluster uses features of a newer release: start this node with the same release as the other nodes",
+	ErrNoZone:      "this node has no zone, but every node of the cluster has one: start it with its zone, such as --zone eu-1a",
 	ErrNotUpgraded: "a node of the cluster runs an older release: upgrade it first",
-	ErrForgotten:   "the node was removed for good, by dht forget or by another node with its name",
+	ErrForgotten:   "the node was removed permanently, by dht forget or by another node with its name",
 
-	ErrTooManySchedules: "the cluster watches as many repositories as it can: drop one with dht status --clear-backup REPOSITORY",
+	ErrTooManySchedules: "the cluster already monitors the maximum number of backup repositories: drop one with dht status --clear-backup REPOSITORY",
 }
 
 func (r Refusal) Error() string {

@@ -111,7 +111,7 @@ func checkOverflow(h header, c command) error {
 		highest = max(highest, uint64(c.Stamp))
 	}
 	if highest > partition.MaxCount {
-		return fmt.Errorf("%w: nothing has come to %d", ErrInvalid, highest)
+		return fmt.Errorf("%w: the counter or timestamp %d is out of range", ErrInvalid, highest)
 	}
 	return nil
 }

@@ -36,7 +36,8 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 	}
 	for _, name := range []string{"If-Match", "If-None-Match", "If-Unmodified-Since", "Dht-Ttl"} {
 		if r.Header[name] != nil { // ignoring the header would silently drop a condition or TTL
-			return httpErrorf(http.StatusBadRequest, `the header %s is for one key: in a transaction, a line has its "if-match", "if-none-match" and "ttl"`, name)
+			return httpErrorf(http.StatusBadRequest, "the header %s applies only to single-key requests: in a transaction, "+
+				`set "if-match", "if-none-match" or "ttl" on each line`, name)
 		}
 	}
 
@@ -106,7 +107,7 @@ func (p *lineParser) parseTransaction(body []byte, caller kv.Caller) (*kv.Transa
 		case line.Op.Condition.Always() && record.HasEmptyCondition(text): // batches accept an empty condition for compatibility
 			line.Err = httpErrorf(http.StatusBadRequest, "the condition is empty: give a version or *, or leave it out")
 		case line.Op.Kind != 0 && line.Op.Condition.Always() && record.HasETag(text):
-			line.Err = httpErrorf(http.StatusBadRequest, `"etag" is no condition: put the version into "if-match", or leave it out`)
+			line.Err = httpErrorf(http.StatusBadRequest, `"etag" is not a condition: put the version into "if-match", or leave it out`)
 		default:
 			line.Err = t.Add(&line.BatchOp)
 		}

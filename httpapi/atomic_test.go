@@ -90,12 +90,12 @@ func TestTransactionWithInvalidLineIsRejected(t *testing.T) {
 		{400, `{"op":"check","key":"a","if-none-match":"7"}`, `If-None-Match`},
 		{400, `{"key":"a","value":"0","if-match":""}`, `the condition is empty`},
 		{400, `{"key":"a","value":"0","If-Match":null}`, `the condition is empty`},
-		{400, `{"key":"a","value":"0","etag":"5"}`, `"etag" is no condition`},
-		{400, `{"key":"a","value":"0","etag":"\"5\""}`, `"etag" is no condition`},
-		{400, `{"key":"a","value":"0","etag":""}`, `"etag" is no condition`},
+		{400, `{"key":"a","value":"0","etag":"5"}`, `"etag" is not a condition`},
+		{400, `{"key":"a","value":"0","etag":"\"5\""}`, `"etag" is not a condition`},
+		{400, `{"key":"a","value":"0","etag":""}`, `"etag" is not a condition`},
 		{400, `{"key":"a","value":"0","if_match":"1"}`, `unknown field`},
 		{400, `{"op":"restore","key":"a","value":"0","etag":"5"}`, `unknown op "restore"`},
-		{400, `{"op":"add","key":"a","by":1,"ttl":"keep"}`, `"ttl":"keep" is for a put`},
+		{400, `{"op":"add","key":"a","by":1,"ttl":"keep"}`, `"ttl":"keep" applies only to a put`},
 		{400, `{"event":"synced"}`, `an event`},
 		{400, `{"key":"a","value":`, `the line is not a record`},
 		{400, `{"op":"get","key64":"/5xB5wvSaLUeg/o3yVStBmk="}`, `the first 16 bytes of this key are reserved`},
@@ -120,11 +120,11 @@ func TestInvalidTransactionRequestIsRejected(t *testing.T) {
 	f.atomically(t, writeM+strings.Repeat(" ", 1<<20)).expectLine(t, 413, "at most 1048576")
 	f.atomically(t, "").expectLine(t, 400, "no operations")
 	for _, header := range []string{`If-Match: "5"`, "If-None-Match: *", "If-Unmodified-Since: Thu, 01 Jan 2026 00:00:00 GMT", "DHT-TTL: 5"} {
-		f.atomically(t, writeM, header).expectLine(t, 400, "is for one key")
+		f.atomically(t, writeM, header).expectLine(t, 400, "applies only to single-key requests")
 	}
 	f.atomically(t, writeM, "Idempotency-Key: "+strings.Repeat("k", 256)).expectLine(t, 400, "Idempotency-Key: send one")
-	f.do(t, "POST", "/db?atomic=maybe", writeM, linesType).expectLine(t, 400, "write atomic alone")
-	f.do(t, "POST", "/db?atomic=false&op=check", writeM, linesType).expectLine(t, 400, "a check is for transactions")
+	f.do(t, "POST", "/db?atomic=maybe", writeM, linesType).expectLine(t, 400, "write atomic without a value")
+	f.do(t, "POST", "/db?atomic=false&op=check", writeM, linesType).expectLine(t, 400, "a check is allowed only in a transaction")
 	f.table.fail = txn.ErrReadTooLarge
 	f.atomically(t, writeM).expectCode(t, 413, errcode.TooLarge)
 	f.expectValue(t, "m", "")

@@ -115,10 +115,10 @@ func (b *batch) run() error {
 func (s *batchHandler) newParser(r *http.Request) (p lineParser, err error) {
 	if mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || mediaType != ndjson {
 		// This check prevents CSRF: browsers send some other media types cross-origin without a preflight.
-		return p, httpErrorf(http.StatusUnsupportedMediaType, "a batch or transaction has the Content-Type %s: one JSON record per line", ndjson)
+		return p, httpErrorf(http.StatusUnsupportedMediaType, "a batch or transaction needs the Content-Type %s: one JSON record per line", ndjson)
 	}
 	if isEncoded(r.Header) {
-		return p, httpErrorf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines uncompressed")
+		return p, httpErrorf(http.StatusUnsupportedMediaType, "Content-Encoding is not supported: send the lines uncompressed")
 	}
 
 	query, err := parseQuery(r, "op", syntax.AtomicQuery)
@@ -130,7 +130,8 @@ func (s *batchHandler) newParser(r *http.Request) (p lineParser, err error) {
 	if query.Has(syntax.AtomicQuery) {
 		var ok bool
 		if p.atomic, ok = parseSwitch(query.Get(syntax.AtomicQuery)); !ok {
-			return p, httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s alone, or leave it out", syntax.AtomicQuery, excerpt.Of(query.Get(syntax.AtomicQuery)))
+			return p, httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s without a value, or leave it out",
+				syntax.AtomicQuery, excerpt.Of(query.Get(syntax.AtomicQuery)))
 		}
 	}
 	if query.Has("op") {

@@ -49,7 +49,7 @@ func (p *lineParser) checkOp(op string) error {
 	case p.atomic:
 		return httpErrorf(http.StatusBadRequest, "unknown op %q: a transaction takes check, get, put, add and delete", excerpt.Of(op))
 	case op == opCheck:
-		return httpErrorf(http.StatusBadRequest, "a check is for transactions: POST /db?%s", syntax.AtomicQuery)
+		return httpErrorf(http.StatusBadRequest, "a check is allowed only in a transaction: POST /db?%s", syntax.AtomicQuery)
 	}
 	return httpErrorf(http.StatusBadRequest, "unknown op %q: use put, add, delete, get or restore", excerpt.Of(op))
 }
@@ -91,11 +91,11 @@ func (p *lineParser) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
 	case err != nil:
 		return err
 	case o.IsPrefix:
-		return errors.New("a prefix stands for many keys: list them without a delimiter")
+		return errors.New("the line is a prefix from a listing, not a key: list the keys without a delimiter")
 	case o.Key != "" && op != opAdd && (o.By != nil || o.Min != nil || o.Max != nil):
-		return errors.New(`by, min and max are for an add, which needs "op":"add"`)
+		return errors.New(`by, min and max apply only to "op":"add"`)
 	case o.KeepTTL && op != opPut:
-		return errors.New(`"ttl":"keep" is for a put: leave it out; an add keeps its counter's expiry anyway`)
+		return errors.New(`"ttl":"keep" applies only to a put: leave it out; an add keeps its counter's expiry anyway`)
 	case badKey != nil:
 		return badKey
 	}
@@ -146,7 +146,7 @@ func (p *lineParser) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
 func fillAdd(o *record.Operation, op *partition.Op) error {
 	switch {
 	case o.By == nil:
-		return errors.New(`an add needs the number that it adds, such as "by":1`)
+		return errors.New(`an add needs an amount, such as "by":1`)
 	case o.Value != nil || o.Type != "":
 		return errors.New("an add takes no value and no type")
 	}

@@ -106,7 +106,7 @@ func TestBatchContinuesAfterInvalidLine(t *testing.T) {
 		`{"key":"k","value":"` + "\xff" + `"}`:                         {400, "UTF-8"},
 		`{"value":"v"}`:                                                {400, `no "key"`},
 		`{"key":"","value":"v"}`:                                       {400, "empty key"},
-		`{"prefix":"a/"}`:                                              {400, "many keys"},
+		`{"prefix":"a/"}`:                                              {400, "a prefix from a listing"},
 		`{"key":"k","value":"v","op":"Put"}`:                           {400, "unknown op"},
 		`{"key":"k","value":"v","ttl":-1}`:                             {400, "ttl"},
 		`{"key":"k","value":"v","ttl":9999999999}`:                     {400, "ttl"},
@@ -118,7 +118,7 @@ func TestBatchContinuesAfterInvalidLine(t *testing.T) {
 		`{"op":"restore","key":"k","value":"v","etag":"x"}`:            {400, "etag"},
 		`{"key":"` + long + `","value":"v"}`:                           {414, "5000 bytes"},
 		`{"key":"k","value":"` + strings.Repeat("v", 100_001) + `"}`:   {413, "100001 bytes"},
-		`{"key":"k","value":"` + strings.Repeat("v", 1_000_000) + `"}`: {413, "line of more"},
+		`{"key":"k","value":"` + strings.Repeat("v", 1_000_000) + `"}`: {413, "the line exceeds the limit"},
 		"no JSON": {400, "not a record"},
 	} {
 		results := f.batch(t, "", "{\"key\":\"before\",\"value\":\"v\"}\n\n"+line+"\n{\"key\":\"after\",\"value\":\"v\"}\n")

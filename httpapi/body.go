@@ -112,7 +112,7 @@ func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 		err = nil
 	}
 	if len(body) > limit {
-		err = codedErrorf(http.StatusRequestEntityTooLarge, tooLargeCode(what), "%s of more than %d bytes: no more are allowed", what, limit)
+		err = codedErrorf(http.StatusRequestEntityTooLarge, tooLargeCode(what), "%s of more than %d bytes: that exceeds the limit", what, limit)
 		return nil, release, err
 	}
 	return body, release, bodyError(err, what, len(body))

@@ -99,7 +99,7 @@ func parseConditions(h http.Header) (match, noneMatch etags, err error) {
 func parseWriteCondition(h http.Header) (partition.Condition, error) {
 	if h["If-Unmodified-Since"] != nil && h["If-Match"] == nil { // If-Match takes precedence (RFC 9110, section 13.1.4)
 		return partition.Condition{}, httpErrorf(http.StatusBadRequest,
-			"If-Unmodified-Since: a second is too coarse for a precondition: send the value's ETag in If-Match instead")
+			"If-Unmodified-Since is not supported, because its one-second resolution is too coarse: send the value's ETag in If-Match instead")
 	}
 
 	match, noneMatch, err := parseConditions(h)

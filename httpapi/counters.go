@@ -32,7 +32,7 @@ func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, qu
 		return httpErrorf(http.StatusBadRequest, "%s needs POST, because proxies may retry a PUT", addQuery)
 	}
 	if r.ContentLength != 0 {
-		return httpErrorf(http.StatusBadRequest, "an add takes no body: leave the body out, or the parameter %s", addQuery)
+		return httpErrorf(http.StatusBadRequest, "an add takes no body: omit either the body or the parameter %s", addQuery)
 	}
 
 	var add partition.Add
@@ -98,11 +98,12 @@ func addError(condition partition.Condition, out *partition.Outcome) error {
 	case !out.Failed:
 		return nil
 	case out.NoNumber:
-		return codedErrorf(http.StatusConflict, errcode.NotANumber, "%w: nothing was changed; a PUT writes a number", partition.ErrNoNumber)
+		return codedErrorf(http.StatusConflict, errcode.NotANumber, "%w: nothing was changed; use PUT to set the key to a number",
+			partition.ErrNoNumber)
 	}
 
 	code := errcode.OutOfBounds
-	cause := fmt.Errorf("the number is %d, and the sum would be out of bounds: nothing was changed", out.Sum)
+	cause := fmt.Errorf("the counter is %d, and the sum would be out of bounds: nothing was changed", out.Sum)
 	if !condition.Holds(out.Existed, out.Stamp) {
 		code = errcode.ConditionFailed
 		cause = conditionFailed(out.Stamp)

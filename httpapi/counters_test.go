@@ -43,13 +43,13 @@ func TestBatchAddReturnsSumOrError(t *testing.T) {
 	for _, c := range []struct{ line, result string }{
 		{`{"op":"add","key":"hits","by":5,"ttl":60}`, `{"status":200,"value":"5","etag":"1001"}`},
 		{`{"op":"add","key":"hits","by":-3,"min":0,"max":9}`, `{"status":200,"value":"2","etag":"1002"}`},
-		{`{"op":"add","key":"hits","by":-3,"min":0}`, `{"status":412,"line":3,"code":"out_of_bounds","detail":"the number is 2, and the sum would be out of bounds: ` +
+		{`{"op":"add","key":"hits","by":-3,"min":0}`, `{"status":412,"line":3,"code":"out_of_bounds","detail":"the counter is 2, and the sum would be out of bounds: ` +
 			`nothing was changed","key":"hits","value":"2","etag":"1002"}`},
-		{`{"op":"add","key":"text","by":1}`, `{"status":409,"line":4,"code":"not_a_number","detail":"the key's value is not a whole number of 64 bits: nothing was changed; ` +
-			`a PUT writes a number","key":"text","etag":"5"}`},
-		{`{"op":"add","key":"a"}`, `{"status":400,"line":5,"code":"bad_request","detail":"an add needs the number that it adds, such as \"by\":1","key":"a"}`},
+		{`{"op":"add","key":"text","by":1}`, `{"status":409,"line":4,"code":"not_a_number","detail":"the key's value is not a whole number that fits in 64 bits: nothing was changed; ` +
+			`use PUT to set the key to a number","key":"text","etag":"5"}`},
+		{`{"op":"add","key":"a"}`, `{"status":400,"line":5,"code":"bad_request","detail":"an add needs an amount, such as \"by\":1","key":"a"}`},
 		{`{"op":"add","key":"b","by":1,"value":"1"}`, `{"status":400,"line":6,"code":"bad_request","detail":"an add takes no value and no type","key":"b"}`},
-		{`{"key":"c","value":"1","max":5}`, `{"status":400,"line":7,"code":"bad_request","detail":"by, min and max are for an add, which needs \"op\":\"add\"","key":"c"}`},
+		{`{"key":"c","value":"1","max":5}`, `{"status":400,"line":7,"code":"bad_request","detail":"by, min and max apply only to \"op\":\"add\"","key":"c"}`},
 		{`{"op":"add","key":"hits","by":1,"max":9,"if-match":"7"}`, `{"status":412,"line":8,"code":"condition_failed","detail":"the key's value has the version \"1002\": ` +
 			`the precondition failed, nothing was changed","key":"hits","value":"2","etag":"1002"}`},
 	} {
@@ -63,7 +63,7 @@ func TestAddRejectsInvalidRequests(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for query, words := range map[string]string{
 		"add=": "add=1", "add=x": "integer", "add=1.5": "integer", "add=9223372036854775808": "64-bit", "add=1&add=1": "2 times",
-		"add=1&min=x": "min=x", "add=1&min=3&max=2": "no number is between", "max=2": "for an add", "add=1&ttl=0": "seconds",
+		"add=1&min=x": "min=x", "add=1&min=3&max=2": "min (3) is greater than max (2)", "max=2": "only to an add", "add=1&ttl=0": "seconds",
 		"add=1&maximum=2": "unknown parameter",
 	} {
 		f.do(t, "POST", "/db/n?"+query, "").expectLine(t, 400, words)

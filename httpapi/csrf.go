@@ -39,7 +39,7 @@ func (s *Server) checkBrowser(r *http.Request, corsAllowed bool) error {
 			"(to allow your page by CORS, start the node with --allow-origin; "+proxyHostHint+")")
 	}
 	if name := hostOf(r.Host); !s.isOwnName(name) && !isHealthPath(r.URL.Path) {
-		return httpErrorf(http.StatusForbidden, "browsers may not use this node as %s: use its address, "+
+		return httpErrorf(http.StatusForbidden, "browsers may not reach this node under the host name %s: use its address, "+
 			"or start it with --browser-host %[1]s ("+proxyHostHint+")", excerpt.Of(name))
 	}
 	return nil
@@ -49,8 +49,8 @@ func (s *Server) checkBrowser(r *http.Request, corsAllowed bool) error {
 // proxies, crawlers and link previews.
 func checkLeaveByGet(r *http.Request) error {
 	if r.Method == http.MethodGet && (fromBrowser(r.Header) || isSpeculative(r)) {
-		return httpErrorf(http.StatusForbidden, "a browser, prefetcher or link preview may send this GET by itself, so the node stays: "+
-			"use curl or dht leave, or send a POST")
+		return httpErrorf(http.StatusForbidden, "the leave was refused, because a browser, prefetcher or link preview may send this GET "+
+			"automatically: use curl or dht leave, or send a POST")
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func isHealthPath(path string) bool { return path == "/" || path == "/healthz" |
 
 // rejectBrowser responds with 403 to a browser's request for PeerPath, which is only for connections between nodes.
 func rejectBrowser(http.ResponseWriter, *http.Request) error {
-	return httpErrorf(http.StatusForbidden, "only nodes connect here")
+	return httpErrorf(http.StatusForbidden, "this path is only for connections between nodes")
 }
 
 // hasExplicitCredentials reports whether r is free of ambient credentials. A browser attaches cached Basic credentials

@@ -52,7 +52,7 @@ func TestInvalidJoinListGetsDescriptiveError(t *testing.T) {
 		{"an IPv6 address without brackets", "p:::1:9876", "brackets"},
 		{"an IPv6 address that is none", "p:[::g]:9876", "no valid IPv6"},
 		{"brackets that do not close", "p:[::1:9876", "is not host:port"},
-		{"a URL", "http://a:1", `a '/' in its host: give host:port, no URL`},
+		{"a URL", "http://a:1", `a '/' in its host: give host:port, not a URL`},
 		{"a bad entry after a good one", "p:a:1,garbage", `entry 2: "garbage"`},
 		{"a name with NUL", "p\x00:a:1", "control"},
 		{"a name with a blank that is no ASCII", "p\u00a0:a:1", "space"},

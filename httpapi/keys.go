@@ -69,7 +69,7 @@ func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv
 			return k.add(w, r, key, query)
 		}
 		if query.Has(minQuery) || query.Has(maxQuery) {
-			return httpErrorf(http.StatusBadRequest, "%s and %s are for an add, as in ?%s=1&%[2]s=100", minQuery, maxQuery, addQuery)
+			return httpErrorf(http.StatusBadRequest, "%s and %s apply only to an add, as in ?%s=1&%[2]s=100", minQuery, maxQuery, addQuery)
 		}
 		return k.put(w, r, key)
 	case http.MethodDelete:
@@ -208,7 +208,7 @@ func (k *keyHandler) missingIsError(handling string) bool {
 func (k *keyHandler) put(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
 	if r.Header["Content-Range"] != nil {
 		// RFC 9110, section 14.5. Otherwise a part of a value would be stored as the whole value.
-		return httpErrorf(http.StatusBadRequest, "Content-Range: a value is written whole, not in parts")
+		return httpErrorf(http.StatusBadRequest, "Content-Range is not supported: send the whole value")
 	}
 
 	opts, err := k.writeOptions(w, r)
@@ -298,7 +298,7 @@ func (k *keyHandler) renewAndRead(w http.ResponseWriter, r *http.Request, key *k
 
 		sent, err := sendRenewed(w, r, key, renewed)
 		if err != nil {
-			return httpErrorf(http.StatusGatewayTimeout, "the value has its new %s, but could not be read: %w", ttlHeader, err)
+			return httpErrorf(http.StatusGatewayTimeout, "the new %s was set, but the value could not be read: %w", ttlHeader, err)
 		}
 		if sent {
 			return nil

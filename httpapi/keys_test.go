@@ -158,7 +158,7 @@ func FuzzAnyByteStringIsAKey(f *testing.F) {
 
 func TestContentRangeIsRejected(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.do(t, "PUT", "/db/k", "second half", "Content-Range: bytes 11-21/22").expectLine(t, 400, "a value is written whole")
+	f.do(t, "PUT", "/db/k", "second half", "Content-Range: bytes 11-21/22").expectLine(t, 400, "send the whole value")
 	if _, ok := f.table.get("k"); ok {
 		t.Error("the part was written")
 	}

@@ -46,7 +46,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			return l, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", excerpt.Of(name), len(given[name]))
 		}
 		if given.Has("count") && slices.Contains(notWithCount, name) && !(name == "values" && isOff(text)) {
-			return l, httpErrorf(http.StatusBadRequest, "a count takes no %s: beside it give only prefix, after, before and partition", name)
+			return l, httpErrorf(http.StatusBadRequest, "a count takes no %s: combine it only with prefix, after, before and partition", name)
 		}
 
 		ok := true
@@ -172,10 +172,10 @@ var listingHelp = map[string]string{
 	"reverse":   "write &reverse to list from the highest key down, or leave it out",
 	"limit":     "give an integer of at least 1",
 	"partition": "give the number of a partition; /dht/ring lists them, from 0",
-	"snapshot":  "write partition=N&snapshot, and nothing else but a prefix and a view",
+	"snapshot":  "write partition=N&snapshot, with no other parameters except prefix and view",
 	"view":      `give one of the "views" or "changes" of POST /dht/backup, together with partition=N&snapshot`,
 	"count":     "write &count to get the number of keys, or leave it out",
-	"sizes":     "write &sizes, and nothing else but prefix, delimiter and limit",
+	"sizes":     "write &sizes, with no other parameters except prefix, delimiter and limit",
 	watchQuery:  "write &watch to stream changes, or leave it out",
 	"since":     `give now, or the last "id" of a watch, together with &watch`,
 }

@@ -151,7 +151,7 @@ func TestPollEndsOnShutdown(t *testing.T) {
 		f.server.Drain()
 		for method, c := range map[string]*client{"GET": get, "PUT": put} {
 			resp := c.receive(method)
-			resp.expectLine(t, 503, "wait at another one")
+			resp.expectLine(t, 503, "send the long poll to another node")
 			resp.expectHeader(t, "Retry-After", "1")
 			c.expectEnd()
 		}

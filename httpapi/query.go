@@ -22,7 +22,7 @@ func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, httpErrorf(http.StatusBadRequest, "the query cannot be parsed: %w; a '?' in a path is %%3F", err)
+		return nil, httpErrorf(http.StatusBadRequest, "the query cannot be parsed: %w; write a '?' in a key as %%3F", err)
 	}
 	delete(query, syntax.CacheBuster)
 
@@ -30,7 +30,8 @@ func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 		switch values := query[name]; {
 		case !slices.Contains(known, name):
 			takes := cmp.Or(strings.Join(known, ", "), "none")
-			return nil, httpErrorf(http.StatusBadRequest, "unknown parameter %q: this request takes %s; a '?' in a path is %%3F", excerpt.Of(name), takes)
+			return nil, httpErrorf(http.StatusBadRequest, "unknown parameter %q: this request takes %s; write a '?' in a key as %%3F",
+				excerpt.Of(name), takes)
 		case name == "op" && slices.Min(values) == slices.Max(values): // for compatibility, a batch may repeat the same op
 		case len(values) > 1:
 			return nil, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", name, len(values))

@@ -29,7 +29,7 @@ func TestSizesReportLargestFoldersAndKeys(t *testing.T) {
 	}
 
 	for _, query := range []string{"values", "count", "watch", "after=a", "partition=0"} {
-		f.do(t, "GET", "/db?sizes&"+query, "").expectLine(t, 400, "nothing else but prefix")
+		f.do(t, "GET", "/db?sizes&"+query, "").expectLine(t, 400, "no other parameters except prefix")
 	}
 	f.do(t, "GET", "/db?sizes&limit=1001", "").expectLine(t, 400, "at most 1000")
 }

@@ -63,8 +63,7 @@ func ParseTTL(text string) (time.Duration, error) {
 		ttl, err = time.ParseDuration(number + unit)
 	}
 	if err != nil || ttl < time.Millisecond || ttl > kv.MaxTTL/times {
-		return 0, errors.New("give the TTL in seconds or as in 30s, 15m, 24h and 7d, up to 100 years; " +
-			"leave it out for no expiry")
+		return 0, errors.New("give the TTL in seconds or with a unit, such as 30s, 15m, 24h or 7d, up to 100 years; leave it out for no expiry")
 	}
 	return ttl * times, nil
 }

@@ -114,6 +114,6 @@ func TestPatchReturnsTheRenewedValue(t *testing.T) {
 	f.table.set("k", "v", 9)
 	fails := func() { f.table.fail = partition.ErrUnavailable }
 	a = f.whileRequesting(t, "PATCH", "/db/k?ttl=60", "", nothing, fails)
-	a.expectLine(t, 504, "has its new DHT-TTL")
+	a.expectLine(t, 504, "the new DHT-TTL was set")
 	a.expectHeader(t, "DHT-Outcome", "unknown")
 }

@@ -38,7 +38,7 @@ func ParseCheckpoint(text string) (c Checkpoint, err error) {
 		c.Stamp = Stamp(n)
 	}
 	if err != nil || c.Cluster == 0 || c.Stamp == 0 {
-		return Checkpoint{}, fmt.Errorf("%q is no checkpoint of a watch", text)
+		return Checkpoint{}, fmt.Errorf("%q is not a valid watch checkpoint", text)
 	}
 	return c, nil
 }

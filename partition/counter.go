@@ -11,7 +11,7 @@ const MaxNumber = 64
 
 // ErrNoNumber means that a value cannot be used as a counter. Content.Number returns it, and clients get it when an add
 // fails with Outcome.NoNumber.
-var ErrNoNumber = errors.New("the key's value is not a whole number of 64 bits")
+var ErrNoNumber = errors.New("the key's value is not a whole number that fits in 64 bits")
 
 // Number parses the content as a decimal integer, ignoring surrounding white space. Empty content is 0. The only
 // error is ErrNoNumber.

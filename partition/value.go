@@ -30,7 +30,7 @@ const (
 	MaxFields      = MaxMediaType + fieldHeaderLen + 1 // maximum overhead of the encoding, in bytes
 )
 
-var errMalformedValue = errors.New("the fields at the end of a value cannot be read")
+var errMalformedValue = errors.New("the metadata stored with a value is malformed")
 
 // Value encodes the content. It appends to c.Bytes.
 func (c Content) Value() []byte {

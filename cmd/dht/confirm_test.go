@@ -63,7 +63,7 @@ func TestDestructiveCommandsPromptOnlyOnTerminal(t *testing.T) {
 
 	for _, line := range []string{"forget peer2 --lose-data", "raft recover --data-dir ."} {
 		got := n.RunOnTerminal(t, "no\n", clitest.SplitArgs(line)...)
-		if got.Status != cli.ExitError || !strings.Contains(got.Stderr, `nothing was changed: that is not "yes"`) {
+		if got.Status != cli.ExitError || !strings.Contains(got.Stderr, `nothing was changed: the answer was not "yes"`) {
 			t.Errorf("dht %s, and no: got %+v", line, got)
 		}
 	}

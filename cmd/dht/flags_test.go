@@ -63,7 +63,7 @@ func TestPrefixFlagSelectsKeysInEveryCommand(t *testing.T) {
 		t.Errorf("keys --local --limit 2: got %+v", got)
 	}
 
-	if got := n.Run(t, "", "backup", file, "--prefix", "a/", "--prefix", "b"); !strings.Contains(got.Stderr, `only the last --prefix counts, which is "b"`) {
+	if got := n.Run(t, "", "backup", file, "--prefix", "a/", "--prefix", "b"); !strings.Contains(got.Stderr, `only the last --prefix ("b") is used`) {
 		t.Errorf("two prefixes: got %+v", got)
 	}
 }

@@ -17,7 +17,7 @@ func TestGlobPatternGetsHintWithEquivalentCommand(t *testing.T) {
 		"keys users:*": `dht keys --prefix users:`, "keys *": "dht keys\n", "export users:*": `dht export --prefix users:`, "get users:*": `dht get --prefix users:`,
 		"get -r users:*": `dht get --prefix users:`, "del users:*": `dht del --prefix users:`, "rm *": "dht del --all\n",
 	} {
-		if got := n.Run(t, "", clitest.SplitArgs(line)...); got.Stdout != "" || !strings.Contains(got.Stderr, "Type: "+want) {
+		if got := n.Run(t, "", clitest.SplitArgs(line)...); got.Stdout != "" || !strings.Contains(got.Stderr, "by prefix, run: "+want) {
 			t.Errorf("dht %s: got %+v, want %s", line, got, want)
 		}
 	}
@@ -48,7 +48,7 @@ func TestFolderGivenAsKeyGetsHintToUsePrefixFlag(t *testing.T) {
 		}
 	}
 	for _, key := range []string{"users/", "users", "empty/"} {
-		n.RunUntil(t, "type: dht watch --prefix "+key+"\n", "watch", key)
+		n.RunUntil(t, "run: dht watch --prefix "+key+"\n", "watch", key)
 	}
 	if shown := n.RunUntil(t, "put\tusers/7\tAda\n", "watch", "users/7"); strings.Contains(shown, "--prefix") {
 		t.Errorf("a watch of a key with a value: got %q", shown)

@@ -209,7 +209,7 @@ func (r *Raft) Abdicate(id raft.ServerID) error {
 // pruneInterval is how often this node forgets the servers that have left the configuration.
 const pruneInterval = 5 * time.Second
 
-var errBadSnapshotSize = errors.New("the snapshot is not whole or too large")
+var errBadSnapshotSize = errors.New("the snapshot is incomplete or too large")
 
 // receive passes inbound RPCs to Raft until Close, and alters those that Raft would handle wrongly. It also prunes the
 // servers that have left.
@@ -264,7 +264,7 @@ func (r *Raft) handle(rpc raft.RPC) {
 // maxTermOrIndex is above any real term or index. After the term math.MaxUint64 there could be no election.
 const maxTermOrIndex = 1 << 62
 
-var errTermOrIndex = errors.New("there is no such term or index")
+var errTermOrIndex = errors.New("the Raft term or index is out of range")
 
 // checkTermAndIndex rejects a request or response with an impossible term or index.
 func checkTermAndIndex(message any) error {

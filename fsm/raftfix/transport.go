@@ -26,7 +26,7 @@ const (
 )
 
 // errDeposed means that this node's Raft has seen a later term than that of the request.
-var errDeposed = errors.New("deposed meanwhile")
+var errDeposed = errors.New("this node is no longer the Raft leader")
 
 // transport is Raft's NetworkTransport, with checks on outbound RPCs. Raft.receive checks the inbound ones.
 type transport struct {

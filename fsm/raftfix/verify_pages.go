@@ -104,7 +104,7 @@ func (c *pageCheck) verifyOtherMeta(transaction uint64) error {
 	if hasChecksumFor(other, claimed) || isOlder || transaction < metaPages {
 		return nil
 	}
-	return badPage(next%metaPages, "may have had the last commit")
+	return badPage(next%metaPages, "is invalid, and may have held the last commit")
 }
 
 // readMeta reads the meta page for a transaction ID. bbolt alternates between its two meta pages.
@@ -153,7 +153,7 @@ func (c *pageCheck) claimAndRead(id uint64) ([]byte, error) {
 		return nil, err
 	}
 	if native.Uint64(header) != id {
-		return nil, badPage(id, "has another's number")
+		return nil, badPage(id, "has the wrong page number")
 	}
 
 	further := uint64(native.Uint32(header[12:]))
@@ -176,7 +176,7 @@ func (c *pageCheck) verifyFreelist(id uint64) error {
 		count, ids = native.Uint64(ids), ids[8:]
 	}
 	if native.Uint16(page[8:]) != freelistPage || count > uint64(len(ids)/8) {
-		return badPage(id, "is no freelist")
+		return badPage(id, "is not a freelist")
 	}
 
 	for free := range slices.Chunk(ids[:8*count], 8) {
@@ -192,12 +192,12 @@ func (c *pageCheck) verifyFreelist(id uint64) error {
 func (c *pageCheck) verifyRootElement(e element) error {
 	isKnown := bytes.Equal(e.key, valuesBucket) || bytes.Equal(e.key, entriesBucket)
 	if !isKnown || !e.isBucket || len(e.value) < bucketBytes {
-		return fmt.Errorf("%w (%.40q is no bucket of Raft's)", ErrDamaged, e.key)
+		return fmt.Errorf("%w (%.40q is not a Raft bucket)", ErrDamaged, e.key)
 	}
 
 	return c.verifyBucket(e.value, func(inner element) error {
 		if inner.isBucket {
-			return fmt.Errorf("%w (%.40q is no value)", ErrDamaged, inner.key)
+			return fmt.Errorf("%w (%.40q is not a value)", ErrDamaged, inner.key)
 		}
 		return nil
 	})

@@ -30,7 +30,7 @@ func CheckName(name string) error {
 
 	for _, r := range name {
 		if r == ':' || r == ',' || unicode.IsSpace(r) || unicode.IsControl(r) {
-			return fmt.Errorf("name %q has a %q: a name has no colon, comma, space or control character", name, r)
+			return fmt.Errorf("name %q has a %q: a name must not contain a colon, comma, space or control character", name, r)
 		}
 	}
 	return nil
@@ -63,7 +63,7 @@ func CheckAddress(address string) error {
 
 	for _, r := range host {
 		if !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '.' && r != '-' && r != '_' {
-			return fmt.Errorf("address %q has a %q in its host: give host:port, no URL", excerpt.Of(address), r)
+			return fmt.Errorf("address %q has a %q in its host: give host:port, not a URL", excerpt.Of(address), r)
 		}
 	}
 	return nil

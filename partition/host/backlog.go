@@ -25,7 +25,7 @@ const (
 	backlogAge      = 3 * time.Second
 )
 
-var errBacklog = fmt.Errorf("%w: a replica is seconds behind with its writes", partition.ErrUnavailable)
+var errBacklog = fmt.Errorf("%w: a replica has a write backlog of several seconds", partition.ErrUnavailable)
 
 // writeQueue identifies the writes of one class that are waiting for one node, possibly the local node.
 type writeQueue struct {

@@ -31,7 +31,7 @@ const (
 
 var (
 	errOtherLog   = errors.New("the follower's log does not have the primary's last entry")
-	errClockAhead = errors.New("the follower may have deleted receipts that the primary takes for live")
+	errClockAhead = errors.New("the follower may have deleted transaction receipts that have not yet expired on the primary")
 )
 
 // hashPrimary hashes one page from the start of q.Range, and returns the hashes and the page's size. So that the
@@ -110,7 +110,7 @@ func (c *comparer) lastStored(p partition.ID) partition.Seq {
 func (c *comparer) closeView(p partition.ID, view *replicaView, err error) {
 	c.replicas.reportCorruption(p, view.slot, err)
 	if err := view.Close(); err != nil {
-		c.logger.Error("cannot close a view", "error", err)
+		c.logger.Error("cannot close a snapshot of the store", "error", err)
 	}
 }
 

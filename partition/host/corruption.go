@@ -19,7 +19,7 @@ import (
 // accumulate.
 const repairInterval = time.Second
 
-var errInCorruptTable = fmt.Errorf("%w: the replica lies in the bad part of a table", storage.ErrCorrupt)
+var errInCorruptTable = fmt.Errorf("%w: the replica has data in the corrupt part of an SSTable", storage.ErrCorrupt)
 
 // reportCorruption takes a replica out of service if err, from a read of slot, indicates corruption. Other errors and nil
 // are ignored. The reader then retries, and another replica serves it.
@@ -32,7 +32,7 @@ func (rs *replicas) reportCorruption(p partition.ID, slot storage.Slot, err erro
 	rs.core.do(func(core *replica.Node, _ health.Instant) { isNew = core.ReportDamage(p) })
 	if isNew {
 		rs.corruptCount.Add(1)
-		rs.logger.Error("a replica is damaged: it is fetched again from another node, unless it is the only one in sync",
+		rs.logger.Error("a replica is corrupt: it will be rebuilt from another node, unless it is the only in-sync replica",
 			"partition", p, "in_sync", rs.currentMap().Table[p].InSync, "error", err)
 	}
 }

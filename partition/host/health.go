@@ -82,13 +82,13 @@ func (h *Host) logOwnHealth(ctx context.Context) {
 		switch reason {
 		case logged:
 		case health.OK:
-			h.cfg.Logger.Info("this node takes writes in time again")
+			h.cfg.Logger.Info("this node is no longer slow")
 		case health.Accused:
-			h.cfg.Logger.Info("a peer finds this node slow, so it hands its partitions over")
+			h.cfg.Logger.Info("a peer reports that this node is slow, so this node is handing its partitions over")
 		case health.BadLink:
-			h.cfg.Logger.Warn("this node has a bad link to a peer, so it hands its partitions over: see dht status")
+			h.cfg.Logger.Warn("this node has a bad link to a peer, so it is handing its partitions over: see dht status")
 		default:
-			h.cfg.Logger.Warn("this node takes writes badly, so the others write without it as far as they can: see dht status",
+			h.cfg.Logger.Warn("this node is slow, so the other nodes bypass it where they can: see dht status",
 				"because_of", reason.SlowComponent())
 		}
 		logged = reason

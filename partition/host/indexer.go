@@ -107,7 +107,7 @@ func (ix *indexer) decide(ctx context.Context) {
 	case !index.Exists:
 		err = ix.createIfItFits()
 	case index.IsDamaged:
-		ix.logger.Error("the key index is damaged: it is built again, and listings are slower until then")
+		ix.logger.Error("the key index is corrupt: rebuilding it; listings are slower until it is ready")
 		err = ix.drop(ctx)
 	case ix.spareBytes() < 0:
 		ix.lacksSpace.Store(true)
@@ -139,7 +139,7 @@ func (ix *indexer) createIfItFits() error {
 	lackedSpace := ix.lacksSpace.Swap(missing > 0)
 	if missing > 0 {
 		if !lackedSpace {
-			ix.logger.Warn("no room for the key index: it is postponed, and listings are slower until this node has more space",
+			ix.logger.Warn("no room for the key index: building it is postponed, and listings are slower until this node has more space",
 				"missing_bytes", missing)
 		}
 		return nil

@@ -22,8 +22,8 @@ const (
 )
 
 var (
-	errPartitionFull = fmt.Errorf("%w: too many bytes of writes wait in the key's partition", partition.ErrUnavailable)
-	errNodeFull      = fmt.Errorf("%w: too many bytes of writes wait at the primary", partition.ErrUnavailable)
+	errPartitionFull = fmt.Errorf("%w: too many bytes of writes are waiting for replication in the key's partition", partition.ErrUnavailable)
+	errNodeFull      = fmt.Errorf("%w: too many bytes of writes are waiting for replication at the primary", partition.ErrUnavailable)
 )
 
 // inflightOp is an operation that the core has accepted and will complete. It counts against the limits until then,
@@ -133,7 +133,7 @@ func (c *lockedCore) abandonWaits(shouldAbandon func(*inflightOp) bool) {
 			continue
 		}
 
-		err := fmt.Errorf("%w: a write of the key is under way", partition.ErrUnavailable)
+		err := fmt.Errorf("%w: a write to the key is in progress", partition.ErrUnavailable)
 		if w.write {
 			err = fmt.Errorf("%w: not all replicas have stored the write yet", partition.ErrUnknown)
 		}

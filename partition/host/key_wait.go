@@ -224,7 +224,7 @@ func (pw *partitionWaiters) termEnded() {
 	for _, k := range pw.keys {
 		k.endTurn()
 		for _, w := range k.waiters {
-			w.woken <- fmt.Errorf("%w any more", partition.ErrNotPrimary)
+			w.woken <- fmt.Errorf("%w: the primary's term ended while the request was waiting", partition.ErrNotPrimary)
 		}
 	}
 	clear(pw.keys)

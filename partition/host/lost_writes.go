@@ -53,9 +53,9 @@ type rescuer struct {
 func (r *rescuer) reportRollbacks(ctx context.Context) {
 	for at := range r.rollbacks.all(ctx) {
 		r.rollbackAt.Store(&at)
-		r.logger.Error("the cluster went back in time: it lacks acknowledged writes that this node has. " +
+		r.logger.Error("the cluster went back in time (disk rollback): it lacks acknowledged writes that this node has. " +
 			"Another node must have started with an old data directory, such as a restored disk image. " +
-			"This node brings them back; later writes stay")
+			"This node is restoring the lost writes, without overwriting later ones")
 	}
 }
 
@@ -73,7 +73,7 @@ func (r *rescuer) run(ctx context.Context) {
 
 		r.jobDone(job, replica.JobResult{})
 		if r.jobs.len() == 0 {
-			r.logger.Warn("the lost writes are back", "partitions", r.partitions, "keys", r.keys.Swap(0),
+			r.logger.Warn("the lost writes have been restored", "partitions", r.partitions, "keys", r.keys.Swap(0),
 				"of_these_written_later", r.superseded.Swap(0))
 			r.partitions = 0
 		}

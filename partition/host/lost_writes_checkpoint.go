@@ -52,6 +52,6 @@ func (r *rescuer) saveCheckpoint(p partition.ID, c *rescueCheckpoint) {
 		err = r.replicas.store.SetMeta(map[string][]byte{rescueCheckpointName(p): text})
 	}
 	if err != nil {
-		r.logger.Warn("cannot record which lost writes are back: a restart would write them again", "partition", p, "error", err)
+		r.logger.Warn("cannot record which lost writes have been restored: a restart would write them again", "partition", p, "error", err)
 	}
 }

@@ -18,7 +18,7 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 
 	m, err := replica.DecodeMessage(body)
 	if err != nil {
-		h.cfg.Logger.Error("message from a peer", "from", from, "lane", lane, "bytes", len(body), "error", err)
+		h.cfg.Logger.Error("cannot decode a message from a peer", "from", from, "lane", lane, "bytes", len(body), "error", err)
 		return
 	}
 

@@ -18,7 +18,7 @@ type replyMemory struct {
 	free    *semaphore.Weighted
 }
 
-var errReplyMemoryFull = fmt.Errorf("%w: the primary sends as many large values to other nodes as it can", partition.ErrUnavailable)
+var errReplyMemoryFull = fmt.Errorf("%w: the primary has reached its memory limit for sending large values to other nodes", partition.ErrUnavailable)
 
 // reserve waits until the given number of bytes is free, and returns the amount to pass to release. A value larger than
 // the limit reserves the whole limit, so that it can proceed alone.

@@ -27,7 +27,7 @@ const (
 	maxViews = 32
 )
 
-var errNoView = fmt.Errorf("%w: the primary has changed, or the backup has not read on for too long: begin the partition again",
+var errNoView = fmt.Errorf("%w: the primary has changed, or the backup was idle for too long: read the partition again from the start",
 	partition.ErrUnavailable)
 
 // snapshots serves point-in-time reads of a partition, for backups. (Snapshots for replicas are in transfer.go.)

@@ -47,18 +47,18 @@ const (
 
 // Reasons why a node no longer has a cut. In error messages they follow the node's name.
 const (
-	lostUnknown      = "does not have it: it has restarted, or the backup has ended"
-	lostIdle         = "has closed it, because the backup has not read on for too long"
-	lostForSpace     = "has closed it, because it is low on space"
-	lostToCorruption = "has found its replica damaged: see dht status"
+	lostUnknown      = "does not have the snapshot, because the node has restarted or the backup has ended"
+	lostIdle         = "has closed the snapshot, because the backup was idle for too long"
+	lostForSpace     = "has closed the snapshot, because the node is low on space"
+	lostToCorruption = "has found that its replica is corrupt: see dht status"
 )
 
 var (
 	errCutStarting = fmt.Errorf("%w: another consistent backup is starting", partition.ErrUnavailable)
 	errCutCooldown = fmt.Errorf("%w: transactions have just paused for a consistent backup", partition.ErrUnavailable)
 	errTooManyCuts = fmt.Errorf("%w: %d consistent backups are running already", partition.ErrUnavailable, maxCuts)
-	errCutNoSpace  = fmt.Errorf("%w: a consistent backup keeps overwritten values, and only the reserves are free; "+
-		"make space, or take a plain backup", partition.ErrNoSpace)
+	errCutNoSpace  = fmt.Errorf("%w: a consistent backup needs space to retain overwritten values, but only the reserves are free; "+
+		"free some space, or back up to a file without --consistent", partition.ErrNoSpace)
 	errCutTooLate = fmt.Errorf("%w: the consistent backup could not start within %v", partition.ErrUnavailable, maxPause)
 	errIntents    = fmt.Errorf("%w: a transaction is not decided yet", partition.ErrUnavailable)
 )
@@ -378,9 +378,9 @@ func (cs *cuts) drop(why string, keep int, minIdle time.Duration) {
 	cs.mu.Unlock()
 
 	for _, c := range evicted {
-		cs.logger.Warn("a consistent backup has lost its view: this node " + why)
+		cs.logger.Warn("a consistent backup has lost its snapshot: this node " + why)
 		if err := c.Close(); err != nil {
-			cs.logger.Error("cannot close a view", "error", err)
+			cs.logger.Error("cannot close a snapshot of the store", "error", err)
 		}
 	}
 }

@@ -149,11 +149,12 @@ func (ts *transfers) readIntents(p partition.ID) ([]partition.KeyState, error) {
 	switch {
 	case errors.Is(err, storage.ErrCorrupt):
 		ts.replicas.reportCorruption(p, view.slot, err)
-		ts.logger.Error("the intents of a replica are damaged: without another replica, an unfinished transaction may take effect in part",
+		ts.logger.Error("a replica's pending transaction writes (intents) are corrupt: without another replica, "+
+			"an unfinished transaction may be left half applied",
 			"partition", p, "error", err)
 		return intents, nil
 	case err != nil:
-		ts.logger.Error("cannot read the intents of a replica", "partition", p, "error", err)
+		ts.logger.Error("cannot read a replica's pending transaction writes (intents)", "partition", p, "error", err)
 	}
 	return intents, err
 }
@@ -172,7 +173,7 @@ func (ts *transfers) sendNext(ctx context.Context, t *transferReader, limit int)
 	if err != nil {
 		ts.replicas.reportCorruption(t.job.Partition, t.view.slot, err)
 		err = fmt.Errorf("transfer of partition %d: %w", t.job.Partition, err)
-		ts.logger.Warn("cannot build a transfer", "partition", t.job.Partition, "to", t.job.To, "error", err)
+		ts.logger.Warn("cannot read the data for a replica transfer", "partition", t.job.Partition, "to", t.job.To, "error", err)
 	} else {
 		bytes = chunkSize(chunk)
 		more = !chunk.Last
@@ -217,7 +218,7 @@ func (ts *transfers) end(t *transferReader) {
 	delete(ts.open, t.job.Transfer)
 	ts.mu.Unlock()
 	if err := t.view.Close(); err != nil {
-		ts.logger.Error("cannot close the view of a transfer", "partition", t.job.Partition, "error", err)
+		ts.logger.Error("cannot close the snapshot of a replica transfer", "partition", t.job.Partition, "error", err)
 	}
 }
 

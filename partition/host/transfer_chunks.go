@@ -17,7 +17,7 @@ import (
 const recordOverhead = 24
 
 // errIncomplete fails a transfer. The core then starts another one.
-var errIncomplete = errors.New("the replica is incomplete itself")
+var errIncomplete = errors.New("the source replica is incomplete")
 
 // cursor is how far a transfer has read. Snapshots and deltas both go through their keys in ascending order.
 type cursor struct {

@@ -34,7 +34,7 @@ type ttlClock struct {
 func (c *ttlClock) now() (partition.Time, error) {
 	now := c.core.ttlTime()
 	if now == 0 {
-		return 0, fmt.Errorf("%w: the primary has yet to learn the cluster's clock", partition.ErrUnavailable)
+		return 0, fmt.Errorf("%w: the primary has not synchronized its TTL clock yet", partition.ErrUnavailable)
 	}
 	return now, nil
 }
@@ -71,7 +71,7 @@ func loadTTLOffset(s *storage.Store) (int64, error) {
 	}
 	offset, err := strconv.ParseInt(string(text), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("%w: the cluster's time is %q", storage.ErrCorrupt, text)
+		return 0, fmt.Errorf("%w: invalid stored TTL clock %q", storage.ErrCorrupt, text)
 	}
 	return offset, nil
 }

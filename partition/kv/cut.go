@@ -31,7 +31,7 @@ type IncrementalCutter interface {
 	OpenIncrement(ctx context.Context, since string) (txn.Increment, error)
 }
 
-var errNoCutter = errorf(Unsupported, "this server has no consistent backups")
+var errNoCutter = errorf(Unsupported, "this server does not support consistent backups")
 
 // Cuts authorizes the caller and returns the Table's Cutter. A cut pauses all transactions and pins all data, so it
 // requires permission to read all keys, even if the caller reads only a prefix.
@@ -54,7 +54,7 @@ func (s *Service) IncrementalCuts(c Caller) (IncrementalCutter, error) {
 	}
 	table, ok := cuts.(IncrementalCutter)
 	if !ok {
-		return nil, errorf(Unsupported, "this server has no incremental backups")
+		return nil, errorf(Unsupported, "this server does not support incremental backups")
 	}
 	return table, nil
 }

@@ -28,7 +28,7 @@ func (k *Key) writeIdempotent(ctx context.Context, op *partition.Op, opts *Write
 	waits := opts.Poll != nil && writeWait(op) != nil
 	switch {
 	case opts.LockID != "":
-		return result, false, cannotHonour("a write that names a lock")
+		return result, false, cannotHonour("a write with a lock ID")
 	case (waits || op.Kind == partition.OpRenew) && !opts.Idempotency.Required:
 		// Releases up to 0.19.0 ignore the idempotency key on these writes, so existing programs may reuse one key for
 		// all of them.

@@ -32,7 +32,7 @@ const (
 	maxWoken = 64
 )
 
-var errPollDrained = fmt.Errorf("%w: this node is shutting down: wait at another one", partition.ErrUnavailable)
+var errPollDrained = fmt.Errorf("%w: this node is shutting down: send the long poll to another node", partition.ErrUnavailable)
 
 // writeWait returns the key state that a conditional write waits for, or nil if the write cannot wait. Only IfAbsent
 // and IfPresent can wait, because a key never returns to an earlier version.
@@ -57,8 +57,8 @@ func (k *Key) longPoll(
 ) error {
 	s := k.service
 	if valueBytes > SmallValue+partition.MaxFields {
-		return errorf(TooLarge, "a write that waits may have a value of at most %d bytes: "+
-			"wait with a small one, or for the key with GET", SmallValue)
+		return errorf(TooLarge, "a write that waits may have a value of at most %d bytes: use a smaller value, "+
+			"or wait for the key with a GET first", SmallValue)
 	}
 
 	cost := int64(max(minPollBytes, valueBytes+poll.RequestBytes))

@@ -54,7 +54,7 @@ func CheckMediaType(mediaType string) error {
 	isControl := func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }
 	switch {
 	case !utf8.ValidString(mediaType) || strings.ContainsFunc(mediaType, isControl):
-		return errorf(Invalid, "Content-Type: it is not UTF-8, or has control characters")
+		return errorf(Invalid, "Content-Type is not UTF-8, or has control characters")
 	case len(mediaType) > partition.MaxMediaType:
 		return errorf(Invalid, "Content-Type of %d bytes: at most %d are allowed", len(mediaType), partition.MaxMediaType)
 	}
@@ -72,7 +72,7 @@ func CheckTTL(ttl time.Duration) error {
 // CheckBounds rejects an add whose minimum exceeds its maximum.
 func CheckBounds(add partition.Add) error {
 	if add.Min != nil && add.Max != nil && *add.Min > *add.Max {
-		return errorf(Invalid, "min is %d, and max is only %d: no number is between them", *add.Min, *add.Max)
+		return errorf(Invalid, "min (%d) is greater than max (%d)", *add.Min, *add.Max)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ import (
 )
 
 // ErrDamaged means that the bytes fail their checksum or cannot be decoded.
-var ErrDamaged = errors.New("damaged data of the first release")
+var ErrDamaged = errors.New("corrupt data in the first release's format")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -96,7 +96,7 @@ func Missing(v []byte) (*partition.Missing, error) {
 	if len(rest) > 0 {
 		r.Fail()
 	}
-	return m, r.end("the mark of an incomplete copy")
+	return m, r.end("the marker of an incomplete replica")
 }
 
 // LogRecord decodes the log record with sequence seq. Its key aliases v.
@@ -167,7 +167,7 @@ func NodeState(text []byte) []byte { return []byte(jsonRenames.Replace(string(te
 func openEnvelope(b []byte) (*reader, error) {
 	n := len(b) - 4
 	if n < 1 || crc32.Checksum(b[:n], castagnoli) != binary.BigEndian.Uint32(b[n:]) || b[0] != 1 {
-		return nil, fmt.Errorf("%w: %d bytes of Raft's", ErrDamaged, len(b))
+		return nil, fmt.Errorf("%w: a Raft record of %d bytes", ErrDamaged, len(b))
 	}
 	return newReader(b[1:n]), nil
 }
@@ -418,7 +418,7 @@ const NoWitness = "0-0-0-0"
 func Witness(text string) (wal, manifest Extent, err error) {
 	n, err := fmt.Sscanf(text, "%d-%d-%d-%d", &wal.Number, &wal.Bytes, &manifest.Number, &manifest.Bytes)
 	if n != 4 {
-		return wal, manifest, fmt.Errorf("%w: the witness %q: %w", ErrDamaged, text, err)
+		return wal, manifest, fmt.Errorf("%w: the sync marker %q: %w", ErrDamaged, text, err)
 	}
 	return wal, manifest, nil
 }

@@ -53,7 +53,7 @@ type Job struct {
 
 // errLogTrimmed means that the log no longer has the records that a recovery transfer needs. Such a transfer cannot
 // fall back to a snapshot, so it fails and the primary starts another.
-var errLogTrimmed = errors.New("the log has been cut meanwhile")
+var errLogTrimmed = errors.New("the log has been trimmed in the meantime")
 
 // Head returns the head of the job's transfer, without its records. pos is the position of the stored replica. Only
 // the store knows how far back its log reaches, so a delta may become a snapshot here.
@@ -63,7 +63,7 @@ func (j *Job) Head(pos partition.Position) (*partition.TransferHead, error) {
 	case !j.Snapshot && j.After.Seq+1 >= pos.LogStart:
 		return h, nil
 	case j.SingleChunk:
-		return nil, fmt.Errorf("%w: it starts at %d, %s is wanted", errLogTrimmed, pos.LogStart, j.After)
+		return nil, fmt.Errorf("%w: it starts at %d, but the entries after %s are needed", errLogTrimmed, pos.LogStart, j.After)
 	case !j.Snapshot && j.After.Seq+1 >= pos.History().LogStart:
 		h.Since = j.After
 	default:

@@ -425,7 +425,7 @@ func (n *Node) servingPrimary(id partition.ID, term partition.Term) (*primary, e
 	case term != 0 && term != r.row.Term:
 		return nil, partition.ErrNotPrimary
 	case r.primary.phase != serving:
-		return nil, fmt.Errorf("%w: partition %d changes its primary", partition.ErrUnavailable, id)
+		return nil, fmt.Errorf("%w: partition %d is changing its primary", partition.ErrUnavailable, id)
 	}
 	return r.primary, nil
 }

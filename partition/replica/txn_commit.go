@@ -140,9 +140,9 @@ func (p *primary) findReceipt(t Ticket, s *txn.Step, key []byte, lookup *Lookup)
 	exceedsLane := s.MaxBytes == 0 && len(lookup.Record.Value) > maxSmallReceipt
 	switch {
 	case err != nil:
-		return true, fmt.Errorf("%w: a receipt in partition %d: %v", partition.ErrUnknown, p.id, err)
+		return true, fmt.Errorf("%w: cannot read a transaction receipt in partition %d: %v", partition.ErrUnknown, p.id, err)
 	case p.row.IsShort(): // too few replicas are in sync to acknowledge a write
-		return true, fmt.Errorf("%w: too few replicas of partition %d have the decision", partition.ErrUnknown, p.id)
+		return true, fmt.Errorf("%w: too few replicas of partition %d have stored the transaction's decision", partition.ErrUnknown, p.id)
 	case isOfOtherRequest || exceedsLane:
 		// Omit the results. The sender does not need them, and they may be too large for the lane that it chose.
 		receipt.Prepared = nil
@@ -236,7 +236,7 @@ func (p *primary) checkReceiptSpace(s *txn.Step, lookup *Lookup) error {
 	}
 	quota.used++
 	if quota.used > maxReceiptsWhenFull {
-		return fmt.Errorf("%w; without an idempotency key this write would need none", noSpace)
+		return fmt.Errorf("%w; this write needs space only to record its idempotency key", noSpace)
 	}
 	return nil
 }

@@ -62,12 +62,12 @@ const (
 
 var (
 	errHiddenKey     = fmt.Errorf("%w: the key is reserved", partition.ErrUnavailable)
-	errMisdirected   = fmt.Errorf("%w: the step is not for this partition", partition.ErrUnavailable)
+	errMisdirected   = fmt.Errorf("%w: a transaction message was sent to the wrong partition", partition.ErrUnavailable)
 	errLevelMismatch = fmt.Errorf("%w: not all nodes know of the new feature level yet", partition.ErrUnavailable)
-	errPaused        = fmt.Errorf("%w: transactions pause for the start of a backup", partition.ErrUnavailable)
+	errPaused        = fmt.Errorf("%w: transactions are paused while a consistent backup starts", partition.ErrUnavailable)
 	errExpiredLater  = fmt.Errorf("%w: the value has expired while the key was locked", partition.ErrUnavailable)
-	errOrphaned      = fmt.Errorf("%w: the coordinator did not respond", partition.ErrUnavailable)
-	errReleased      = fmt.Errorf("%w: the attempt was given up while it waited", partition.ErrUnavailable)
+	errOrphaned      = fmt.Errorf("%w: the transaction's coordinator did not respond", partition.ErrUnavailable)
+	errReleased      = fmt.Errorf("%w: the transaction attempt was aborted while it waited for a lock", partition.ErrUnavailable)
 )
 
 // Step executes a step of a transaction on this node as primary. If it returns nil, a Completion for t will follow.

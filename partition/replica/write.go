@@ -184,11 +184,11 @@ func (p *primary) checkTime(op *partition.Op, lookup *Lookup) error {
 func (p *primary) checkImport(op *partition.Op) error {
 	m := p.node.m
 	if m.Version < op.Since {
-		return fmt.Errorf("%w: this node has yet to learn of ring version %d", partition.ErrUnavailable, op.Since)
+		return fmt.Errorf("%w: this node has not received version %d of the partition map yet", partition.ErrUnavailable, op.Since)
 	}
 	if op.Imports() {
 		if _, ok := m.Peer(op.ID.Node); !ok {
-			return fmt.Errorf("%w: node %v is no peer any more", partition.ErrUnavailable, op.ID.Node)
+			return fmt.Errorf("%w: node %v is no longer a member of the cluster", partition.ErrUnavailable, op.ID.Node)
 		}
 	}
 	return nil
@@ -212,7 +212,7 @@ func (p *primary) checkID(op *partition.Op) error {
 			p.dedupe.loading = true
 			p.node.out.addJob(Job{Kind: JobLog, Partition: p.id, Term: p.row.Term})
 		}
-		return fmt.Errorf("%w: partition %d reads its log", partition.ErrUnavailable, p.id)
+		return fmt.Errorf("%w: partition %d is loading its log to detect duplicate writes", partition.ErrUnavailable, p.id)
 	}
 	return nil
 }
@@ -235,7 +235,7 @@ func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 	inSync := len(p.row.InSync)
 	minimum := p.minInSync(op)
 	if inSync < minimum {
-		return fmt.Errorf("%w: partition %d has %d of %d in-sync replicas that a write needs",
+		return fmt.Errorf("%w: partition %d has %d of the %d in-sync replicas that a write needs",
 			partition.ErrUnavailable, p.id, inSync, minimum)
 	}
 
@@ -254,9 +254,9 @@ func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 
 	if p.node.full {
 		if p.hasSuccessor() {
-			return fmt.Errorf("%w: partition %d moves off a full node", partition.ErrUnavailable, p.id)
+			return fmt.Errorf("%w: partition %d is moving off a full node", partition.ErrUnavailable, p.id)
 		}
-		return fmt.Errorf("%w at the primary: delete keys there, or give it more space or another node", partition.ErrNoSpace)
+		return fmt.Errorf("%w at the primary: delete keys, add space, or add a node", partition.ErrNoSpace)
 	}
 
 	var full []partition.NodeID
@@ -268,10 +268,10 @@ func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 	switch {
 	case len(full) == 0:
 	case inSync-len(full) < minimum:
-		return fmt.Errorf("%w: partition %d has space in %d of its replicas, a write needs %d; give their nodes more space",
+		return fmt.Errorf("%w: partition %d has space in %d of its replicas, but a write needs %d; give their nodes more space",
 			partition.ErrNoSpace, p.id, inSync-len(full), minimum)
 	case !p.keepsZones(without(p.row.InSync, full...)):
-		return fmt.Errorf("%w: the replicas of partition %d have space in one zone, a write needs two; give their nodes more space",
+		return fmt.Errorf("%w: the replicas of partition %d have space in only one zone, but a write needs two; give their nodes more space",
 			partition.ErrNoSpace, p.id)
 	}
 	return nil

@@ -169,7 +169,7 @@ func (b *Batch) Trim(s Slot, upto partition.Seq) {
 		return
 	}
 	if upto > c.pos.Last.Seq {
-		b.reject(s, fmt.Errorf("trim to %d a log that ends at %s: %w", upto, c.pos.Last, ErrLogMismatch))
+		b.reject(s, fmt.Errorf("trim the log to %d, although it ends at %s: %w", upto, c.pos.Last, ErrLogMismatch))
 		return
 	}
 
@@ -226,7 +226,7 @@ func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 
 	switch last := c.pos.Last; {
 	case h.Reset && (last.Seq > 0 || c.pos.Missing != nil):
-		b.reject(s, fmt.Errorf("a whole replica where there is one up to %s: %w", last, ErrLogMismatch))
+		b.reject(s, fmt.Errorf("a full transfer into an existing replica whose log ends at %s: %w", last, ErrLogMismatch))
 		return
 	case h.Reset:
 		c.pos = partition.PositionAfter(h.After)
@@ -239,7 +239,7 @@ func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 		b.deleteLog(s, 0, last.Seq)
 		c.pos.Restart(h.After)
 	default:
-		b.reject(s, fmt.Errorf("cut after %s a log from %d to %s: %w", h.After, c.pos.LogStart, last, ErrLogMismatch))
+		b.reject(s, fmt.Errorf("truncate the log after %s, although it spans %d to %s: %w", h.After, c.pos.LogStart, last, ErrLogMismatch))
 		return
 	}
 
@@ -253,7 +253,7 @@ func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 		}
 	}
 	if c.pos.Last != h.Position.Last {
-		b.reject(s, fmt.Errorf("a transfer to %s has records to %s: %w", h.Position.Last, c.pos.Last, ErrLogMismatch))
+		b.reject(s, fmt.Errorf("a transfer should end at %s, but its records end at %s: %w", h.Position.Last, c.pos.Last, ErrLogMismatch))
 	}
 }
 

@@ -129,7 +129,7 @@ func (f *failure) suspectTable(path string, cause error) (isNew bool) {
 func (f *failure) reportCorruptFile(path string, cause error) {
 	f.damage.files.Add(1)
 	// Log only the text, because the error value would add a stack trace.
-	f.log.Error("a file of the store is damaged: check the disk", "file", path, "error", cause.Error())
+	f.log.Error("a file of the store is corrupt: check the disk", "file", path, "error", cause.Error())
 }
 
 // blockInError extracts the offset of a bad block, which Pebble exposes only in the error's text.
@@ -154,7 +154,7 @@ func (e *extent) explains(err error) bool {
 // leaves space in L0 for queued memtables and for the flushes that restarts cause.
 const maxBlockedDebt = 0.75
 
-var errBlocked = corruptStoreError("a damaged table cannot be compacted, so there is no room for more writes")
+var errBlocked = corruptStoreError("a corrupt table cannot be compacted, so there is no room for more writes")
 
 // Damage describes the corruption in a store's files.
 type Damage struct {

@@ -153,10 +153,10 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 	}
 	version, err := strconv.ParseUint(format, 10, 64)
 	if err != nil {
-		return false, corruptStoreError("format marker %q", format)
+		return false, corruptStoreError("invalid format marker %q", format)
 	}
 	if version > uint64(pebble.FormatNewest) {
-		return false, fmt.Errorf("%w (files of format %d, this version knows %d)", ErrNewerFormat, version, pebble.FormatNewest)
+		return false, fmt.Errorf("%w (files of format %d, but this release reads up to %d)", ErrNewerFormat, version, pebble.FormatNewest)
 	}
 
 	// Without this marker Pebble would create a new database among the files of the old one.

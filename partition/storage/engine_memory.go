@@ -121,7 +121,7 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 				m.DeleteRange(key, val[slotLen:])
 			}
 		default:
-			return fmt.Errorf("batch with a change of kind %s", kind)
+			return fmt.Errorf("a batch contains an unsupported operation of kind %s", kind)
 		}
 	}
 	return nil

@@ -12,18 +12,18 @@ var (
 	// ErrNewerFormat is returned by Open if a newer release wrote the store. Nothing was changed.
 	ErrNewerFormat = errors.New("written by a newer version of this program: run that version, or choose another directory")
 	// ErrNotDirectory is returned by Open if the path, or a part of it, is a file.
-	ErrNotDirectory = errors.New("a file stands where the directory should be: move it away, or choose another directory")
+	ErrNotDirectory = errors.New("the path, or a part of it, is a file instead of a directory: move the file away, or choose another directory")
 	// ErrNotStore is returned by Open if another program created the database.
 	ErrNotStore = errors.New("the database in this directory was not made by this program: choose another directory")
 	// ErrUnfinished is returned by Open if the machine crashed during the very first Open. Nothing was ever stored.
-	ErrUnfinished = errors.New("the first start in this directory was cut short, before anything was stored: " +
+	ErrUnfinished = errors.New("the first start in this directory was interrupted before anything was stored: " +
 		"move the data directory aside and start again")
 	// ErrCorrupt is returned by any read whose data fail their checksum or cannot be decoded. Replace the replica from
 	// another node.
-	ErrCorrupt = errors.New("stored data are damaged")
+	ErrCorrupt = errors.New("stored data is corrupt")
 	// ErrFailed is returned by every call once a write has failed. It is unknown which of the last batches are durable.
 	// Restart the process.
-	ErrFailed = errors.New("store has failed and is closed to all use: restart the node")
+	ErrFailed = errors.New("the store has failed, and cannot be used: restart the node")
 	// ErrExists is returned by Create and MoveReplicas if the generation already has a replica of the partition.
 	ErrExists = errors.New("the generation has a replica of that partition already")
 	// ErrNoReplica means that no replica exists in the given slot, or for the given generation and partition.
@@ -35,7 +35,7 @@ var (
 	ErrNoIndex = errors.New("the key index is not usable")
 	// ErrLogMismatch is returned by Commit if a change is malformed or does not fit the replica's log, as with a gap in
 	// the sequences. Nothing was written.
-	ErrLogMismatch = errors.New("does not follow on the replica's log")
+	ErrLogMismatch = errors.New("does not match the replica's log")
 )
 
 // remedy is the advice to the operator for corruption that makes the whole store unusable.

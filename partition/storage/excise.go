@@ -77,7 +77,7 @@ func (s *Store) Repair(ctx context.Context) (damaged []SlotRange, err error) {
 		if slices.ContainsFunc(inUse, r.Contains) {
 			damaged = append(damaged, r)
 		} else if err := d.excise(r); err != nil {
-			return ranges, fmt.Errorf("cut out slots %d to %d: %w", r.First, r.Last, err)
+			return ranges, fmt.Errorf("remove the storage slots %d to %d: %w", r.First, r.Last, err)
 		}
 	}
 	return damaged, nil
@@ -116,7 +116,7 @@ func (d *diskEngine) corruptSlots(ctx context.Context) ([]SlotRange, error) {
 
 		ranges = append(ranges, t.extent.slots)
 		if t.extent.slots.Contains(nodeSlot) {
-			inOwnSlot = new(corruptStoreError("%s has records of which no other node has a copy", path))
+			inOwnSlot = new(corruptStoreError("%s holds this node's own metadata, which cannot be repaired from other nodes", path))
 		}
 	}
 
@@ -193,6 +193,6 @@ func (d *diskEngine) excise(r SlotRange) error {
 
 	d.tablesChanged.Add(1)
 	f.damage.blocksL0.Store(false)
-	f.log.Info("the damaged part of the store has been removed")
+	f.log.Info("the corrupt part of the store has been removed")
 	return nil
 }

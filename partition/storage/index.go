@@ -98,7 +98,7 @@ func (s *Store) loadIndex() error {
 	c := wire.Decoder(v)
 	x.code(&c)
 	if c.End() != nil {
-		return corruptStoreError("the record of the key index is %x", v)
+		return corruptStoreError("invalid key index metadata %x", v)
 	}
 	return s.openIndex(x)
 }
@@ -246,7 +246,7 @@ func (s *Store) scanIndex(x *keyIndex, from, to []byte, order Order, f func(key 
 		number, n := binary.Uvarint(v)
 		value := indexValue(number)
 		if value.slot() == 0 || n != len(v) {
-			return false, fmt.Errorf("%w: the entry of key %q is %x", ErrCorrupt, key, v)
+			return false, fmt.Errorf("%w: key %q has the invalid index entry %x", ErrCorrupt, key, v)
 		}
 		return f(key, value.slot(), value.mayExpire()), nil
 	})

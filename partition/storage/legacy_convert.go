@@ -15,8 +15,8 @@ import (
 )
 
 // ErrNoSpace is returned by ConvertLegacy if the disk has no space for a second store. Nothing was changed.
-var ErrNoSpace = errors.New("too little disk space: the old files are kept, so the data need as much space again; " +
-	"nothing was changed: free some, or move the data directory to a larger disk")
+var ErrNoSpace = errors.New("too little disk space: the conversion keeps the old files, so it needs room for a second copy of the data; " +
+	"nothing was changed: free some space, or move the data directory to a larger disk")
 
 // converter copies a store in the legacy format into a new one. The keys are the same in both formats, so only the
 // values are re-encoded. Records refer to each other only by slots, generations and timestamps, which do not change.

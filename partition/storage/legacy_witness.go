@@ -18,9 +18,8 @@ import (
 //
 // The witness is a marker file whose name records how many bytes of the newest WAL and manifest were durable, which
 // distinguishes corruption from a torn write.
-var errNoWitness = errors.New("the first release made this store, but one of its files is missing, marker.witness.*: " +
-	"copy the directory here again, with all files; if the very first start was cut short, there is no such file, and " +
-	"nothing was ever stored")
+var errNoWitness = errors.New("this store from the first release lacks its marker.witness.* file: copy the directory here again, " +
+	"with all files; the file is also missing if the node's very first start was interrupted, in which case nothing was ever stored")
 
 // IsLegacy reports whether a directory has a store in the legacy format. Only the first release creates the witness
 // marker, and it does so before it stores anything.
@@ -72,8 +71,8 @@ func checkWitness(fsys vfs.FS, dir string) error {
 	if !errors.Is(err, legacy.ErrDamaged) {
 		return err
 	}
-	return fmt.Errorf("%w: %w; nothing was changed: %s; if there is neither, rename %s to %s, and the node starts without "+
-		"what is lost", ErrCorrupt, err, remedy, marker, strings.TrimSuffix(marker, text)+legacy.NoWitness)
+	return fmt.Errorf("%w: %w; nothing was changed: %s; if there is no other replica and no backup, "+
+		"rename %s to %s to start the node without the lost data", ErrCorrupt, err, remedy, marker, strings.TrimSuffix(marker, text)+legacy.NoWitness)
 }
 
 // checkExtent returns legacy.ErrDamaged if a file is missing, or corrupt within its durable extent. end returns the
@@ -96,7 +95,7 @@ func checkExtent(fsys vfs.FS, path string, durable legacy.Extent, end func(file 
 	}
 
 	if at := end(content); int64(at) < durable.Bytes {
-		return fmt.Errorf("%w: %s can be read up to byte %d, and had %d", legacy.ErrDamaged, path, at, durable.Bytes)
+		return fmt.Errorf("%w: %s is readable only up to byte %d, but %d bytes were synced", legacy.ErrDamaged, path, at, durable.Bytes)
 	}
 	return nil
 }

@@ -71,7 +71,7 @@ func (w *manifestWitness) verify(manifest io.Reader) error {
 func verifyRecords(records *record.Reader, synced, maxTrailer int64) error {
 	end, err := readRecords(records)
 	if err == nil && end+maxTrailer < synced {
-		err = fmt.Errorf("%w: it can be read up to byte %d, and had %d", pebble.ErrCorruption, end, synced)
+		err = fmt.Errorf("%w: the file is readable only up to byte %d, but %d bytes were synced", pebble.ErrCorruption, end, synced)
 	}
 	return err
 }

@@ -106,7 +106,7 @@ func (r reader) positionBeforeLog(s Slot) (partition.Position, error) {
 			codeMissing(&c, missing)
 		}
 		if c.End() != nil {
-			return false, fmt.Errorf("%w: base or missing record %x", ErrCorrupt, v)
+			return false, fmt.Errorf("%w: invalid replica position record %x", ErrCorrupt, v)
 		}
 		return true, nil
 	})

@@ -37,7 +37,7 @@ type scrubState struct {
 	Damaged []string  `json:"damaged"` // corrupt sstables, which a resumed pass might not revisit
 }
 
-var errKnownCorrupt = errors.New("it was found damaged earlier")
+var errKnownCorrupt = errors.New("the file was found to be corrupt earlier")
 
 // ScrubbedAt returns when Scrub last finished, or zero if it never has. The time survives restarts.
 func (s *Store) ScrubbedAt() time.Time { return s.loadScrubState().Ended }
@@ -146,7 +146,8 @@ func (d *diskEngine) scrubManifest(pace PaceFunc) error {
 	}
 
 	d.failure.reportCorruptFile(path, err)
-	d.failure.damage.manifest.Store(&corruptManifest{witness.manifest, corruptStoreError("%s will fail the next start: %w", path, err)})
+	d.failure.damage.manifest.Store(&corruptManifest{witness.manifest, corruptStoreError("%s will prevent the node from "+
+		"starting again: %w", path, err)})
 	return nil
 }
 

@@ -100,7 +100,7 @@ func (s *Store) scanSegmentMarks(f func(segmentMark)) error {
 	return s.scan(appendPrefix(nil, nodeSlot, kindLarge), appendPrefix(nil, nodeSlot, kindMedium+1), func(k, _ []byte) (bool, error) {
 		group := k[prefixLen:]
 		if len(group) != 4 || binary.BigEndian.Uint32(group) >= 1<<keyGroupBits {
-			return false, corruptStoreError("a group of keys with large values is %x", group)
+			return false, corruptStoreError("invalid metadata for large values: %x", group)
 		}
 		f(segmentMark{k[slotLen], binary.BigEndian.Uint32(group)})
 		return true, nil

@@ -149,7 +149,7 @@ func (s *Store) attach(e engine) (created bool, err error) {
 	case err != nil:
 		return false, err
 	case version > formatVersion:
-		return false, fmt.Errorf("%w (format %d, this version knows %d)", ErrNewerFormat, version, formatVersion)
+		return false, fmt.Errorf("%w (format %d, but this release reads up to %d)", ErrNewerFormat, version, formatVersion)
 	}
 
 	v, _, err = s.nodeValue(appendPrefix(nil, nodeSlot, kindNextSlot))
@@ -168,7 +168,7 @@ func (s *Store) attach(e engine) (created bool, err error) {
 func decodeNumber(v []byte) (n uint64, err error) {
 	c := wire.Decoder(v)
 	if wire.Number(&c, &n); c.End() != nil {
-		return 0, corruptStoreError("the node's counter is %x", v)
+		return 0, corruptStoreError("a counter in the node's metadata has the invalid value %x", v)
 	}
 	return n, nil
 }

@@ -16,7 +16,7 @@ const (
 	sectorBytes = 4 << 10
 )
 
-var errKnownBad = errors.New("the block is known to be bad")
+var errKnownBad = errors.New("the block is known to be corrupt")
 
 // PaceFunc throttles background reads. It is called with the size of each disk read, and sometimes with 0, and may
 // block. To cancel the work, it must return an error from this and all later calls.

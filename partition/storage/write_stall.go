@@ -26,7 +26,7 @@ func (f *failure) onWriteStallBegin(info pebble.WriteStallBeginInfo) {
 
 func (f *failure) onWriteStallEnd() {
 	if b := f.stall.current.Swap(nil); b != nil && time.Since(b.start) >= stallLogThreshold {
-		f.log.Warn("writes have waited for compactions: this node takes more writes than its disk and processors keep up with",
+		f.log.Warn("writes stalled while waiting for compactions: this node receives more writes than its disk and CPU can handle",
 			"took", time.Since(b.start).Round(time.Millisecond), "reason", b.reason)
 	}
 }

@@ -65,7 +65,7 @@ func (c *Confirmation) RequireWord(prompt, want string) error {
 	case c.Yes:
 		return nil
 	case !term.IsTerminal(p.Stdin):
-		return errors.New("nothing was changed: add --yes to do it")
+		return errors.New("nothing was changed: add --yes to confirm")
 	}
 
 	screen := p.Stdout
@@ -85,7 +85,7 @@ func (c *Confirmation) RequireWord(prompt, want string) error {
 	case ctx.Err() != nil:
 		return errors.New("nothing was changed: interrupted")
 	case strings.TrimSpace(line) != want:
-		return fmt.Errorf("nothing was changed: that is not %q", want)
+		return fmt.Errorf("nothing was changed: the answer was not %q", want)
 	}
 	return nil
 }

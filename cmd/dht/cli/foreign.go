@@ -81,7 +81,7 @@ func describeRedisOptions(cmd *cobra.Command, words []string) error {
 		option := redisOptions[name]
 		switch {
 		case name == "KEEPTTL":
-			return fmt.Errorf(`%q is from Redis. Here it is "ttl":"keep" in a line of dht atomic`, words[i])
+			return fmt.Errorf(`%q is from Redis. In dht, use "ttl":"keep" in a line of dht atomic`, words[i])
 		case cmd.Flags().Lookup(option.flag) == nil:
 			return fmt.Errorf("these options are from Redis, and %s has no flag for %q", cmd.CommandPath(), Truncate(words[i]))
 		case option.unit == "":
@@ -94,5 +94,5 @@ func describeRedisOptions(cmd *cobra.Command, words []string) error {
 		}
 	}
 
-	return fmt.Errorf("%q is from Redis. Here it is: %s", words[0], line)
+	return fmt.Errorf("%q is from Redis. In dht, use: %s", words[0], line)
 }

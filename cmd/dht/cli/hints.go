@@ -17,7 +17,7 @@ import (
 func UnknownCommand(parent *cobra.Command, name string) error {
 	text := fmt.Sprintf("there is no command %q", Truncate(name))
 	if instead := foreignCommands[strings.ToLower(name)]; instead != "" {
-		return fmt.Errorf("%s. Here it is: %s", text, instead)
+		return fmt.Errorf("%s. In dht, use: %s", text, instead)
 	}
 	if slices.Contains(shellCommands, strings.ToLower(name)) {
 		return fmt.Errorf("%s: dht has no interactive mode. Each node serves a web console at /ui", text)
@@ -73,11 +73,11 @@ func (p *Program) HintGlob(typed, command string) {
 	switch {
 	case !hasStar:
 	case rest == "":
-		p.Warnf("a star is an ordinary character here. Type: %s", p.withPrefix(command, prefix))
+		p.Warnf("* is not a wildcard. To select keys by prefix, run: %s", p.withPrefix(command, prefix))
 	// The star is not at the end. Do not suggest --prefix, which would match more keys than the pattern: the command
 	// may delete them.
 	default:
-		p.Warnf("a star is an ordinary character here, and only a prefix selects keys. To find others, filter the output of dht keys")
+		p.Warnf("* is not a wildcard, and keys can be selected only by prefix. For other patterns, filter the output of dht keys")
 	}
 }
 
@@ -96,7 +96,7 @@ func LooksLikeFolder(key string) bool {
 
 // HintOneKey warns that command treated key as a single key, and shows how to use it as a prefix.
 func (p *Program) HintOneKey(key, command string) {
-	p.Warnf("%q is one key here. For all keys that start with it, type: %s", Truncate(key), p.withPrefix(command, key))
+	p.Warnf("%q is treated as one key. For all keys that start with it, run: %s", Truncate(key), p.withPrefix(command, key))
 }
 
 // hintDashes explains "--" if an argument starts with '-' and may have been meant as an operand.

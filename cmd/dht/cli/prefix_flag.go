@@ -80,6 +80,6 @@ func (p *Program) warnRepeatedPrefix(cmd *cobra.Command) {
 		return
 	}
 	if f, ok := flag.Value.(*PrefixFlag); ok && slices.ContainsFunc(f.given, func(text string) bool { return text != f.String() }) {
-		p.Warnf("only the last --prefix counts, which is %q: run the command once for each prefix", Truncate(f.String()))
+		p.Warnf("only the last --prefix (%q) is used: run the command once for each prefix", Truncate(f.String()))
 	}
 }

@@ -58,7 +58,7 @@ func (r *Remote) Addresses() ([]string, error) {
 // so error messages must not quote the address.
 func mayHoldToken(address string) bool { return strings.ContainsAny(address, "@?") }
 
-var errTokenInAddress = errors.New("an address has no user, password or query: give host:port, and put a token into DHT_TOKEN")
+var errTokenInAddress = errors.New("an address must not contain a user, password or query: give host:port, and put a token into DHT_TOKEN")
 
 func (r *Remote) parseAddresses() (all []string, err error) {
 	for _, entry := range SplitList(r.Address) {

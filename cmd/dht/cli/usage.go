@@ -67,16 +67,16 @@ func DescribeFlagError(cmd *cobra.Command, err error) error {
 
 	switch {
 	case meant("addr", foreignAddressFlags...):
-		return FlagErrorf("the address of a node is one flag here: --addr HOST:PORT")
+		return FlagErrorf("give the node's address in a single flag: --addr HOST:PORT")
 	case meant("addr", foreignTokenFlags...):
 		return FlagErrorf("put your token into the variable DHT_TOKEN: other users of a machine can see a command line")
 	case meant("prefix", foreignPrefixFlags...),
 		errors.As(err, &empty) && empty.GetFlag().Name == "prefix": // etcdctl's --prefix takes no value
 		return FlagErrorf("name a prefix like this: %s --prefix PREFIX", cmd.CommandPath())
 	case meant("key-prefix", "prefix"):
-		return FlagErrorf("--prefix selects keys, which this command does not. To put text in front of each key: --key-prefix PREFIX")
+		return FlagErrorf("this command has no --prefix, because it does not select keys. To put text in front of each key: --key-prefix PREFIX")
 	case meant("output", "json"):
-		return FlagErrorf("--json is -o json here")
+		return FlagErrorf("use -o json instead of --json")
 	case errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) == 0:
 		if name := closestName(unknown.GetSpecifiedName(), flagNames(cmd)); name != "" {
 			return FlagErrorf("there is no flag --%s: do you mean --%s?", unknown.GetSpecifiedName(), name)

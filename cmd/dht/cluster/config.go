@@ -96,7 +96,7 @@ func confirmReplicas(confirm *cli.Confirmation, from, to int) error {
 	if to >= from {
 		return nil
 	}
-	return confirm.Ask(fmt.Sprintf("Going from %d to %d deletes replicas, and the loss of %s then loses data.\nDelete them?",
+	return confirm.Ask(fmt.Sprintf("Going from %d to %d replicas deletes the extra replicas. After that, losing %s can lose data.\nDelete them?",
 		from, to, english.Count(to, "node", "nodes")))
 }
 
@@ -106,7 +106,7 @@ func configOperands(cmd *cobra.Command, args []string) error {
 		if _, err := parseSetting(args[1:]); err != nil {
 			return err
 		}
-		return fmt.Errorf("leave %q out: dht config %s", args[0], strings.Join(args[1:min(len(args), 3)], " "))
+		return fmt.Errorf("omit the word %q: dht config %s", args[0], strings.Join(args[1:min(len(args), 3)], " "))
 	}
 	return cli.Operands(0, 2)(cmd, args)
 }

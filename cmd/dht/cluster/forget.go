@@ -48,7 +48,7 @@ it may hold the only copy of the writes that you gave up.`,
 			return fmt.Errorf("%w: %w", cli.ErrUsage, err)
 		}
 		if *loseData {
-			if err := confirm.Ask(fmt.Sprintf("Give up the writes that only %s has, for good?", name)); err != nil {
+			if err := confirm.Ask(fmt.Sprintf("Permanently give up the writes that only %s has?", name)); err != nil {
 				return err
 			}
 		}
@@ -59,7 +59,8 @@ it may hold the only copy of the writes that you gave up.`,
 				return err
 			}
 			if report.Lost+report.RolledBack > 0 {
-				p.Warnf("backups from now on lack this data too: restore an earlier point, which 'dht restore DIR --list' shows, with --at")
+				p.Warnf("new backups will also lack the lost data. To get it back, " +
+					"find a restore point from before the loss with 'dht restore DIR --list', and restore it with --at")
 			}
 			return p.Print(*outFormat, report, "%s\n", describeRemoval(name, report))
 		})

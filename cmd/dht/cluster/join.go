@@ -22,7 +22,7 @@ func Join(p *cli.Program) *cobra.Command {
 and its keys are merged into the new cluster. If both have the same key, the later write replaces the other, so back up
 both first if you may need either value. The command returns when rebalancing is done.
 
-A join can also salvage a damaged replica that no other node can repair. It copies the keys that the node can still
+A join can also salvage a corrupt replica that no other node can repair. It copies the keys that the node can still
 serve, and deletes the rest. NODE is the damaged node's address, and MEMBER is the address of any other node.
 
   1. Start any nodes that are down, and stop the clients. Add a restore point with dht backup, if that still works.

@@ -91,7 +91,7 @@ func warnIfStillServing(ctx context.Context, p *cli.Program, c *client.Client) {
 	notReady, ok := errors.AsType[*client.Error](c.Ready(ctx))
 	hasLeft := ok && notReady.Code == errcode.LeftCluster
 	if hasLeft && !strings.Contains(notReady.Detail, admin.ErrRetired.Error()) {
-		p.Warnf("warning: the node still takes writes, which the cluster does not see. Stop it, or keep clients away from it. " +
+		p.Warnf("warning: the node still accepts writes, which the cluster does not see. Stop it, or keep clients away from it. " +
 			"Members that run with --retire-on-leave refuse such writes")
 	}
 }
@@ -166,10 +166,10 @@ func clientForNode(ctx context.Context, p *cli.Program, c *client.Client, name s
 	other := c.Direct(peer.Address)
 	switch {
 	case peer.Away():
-		return nil, fmt.Errorf("%s is down. Restart it, or remove it for good: %s", name, p.Advice("forget", shell.Operand(name)))
+		return nil, fmt.Errorf("%s is down. Restart it, or remove it permanently: %s", name, p.Advice("forget", shell.Operand(name)))
 	case other == nil:
-		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. Run this on its machine or in its pod. "+
-			"If the network is safe: %s --addr %s", name, command, shell.Quote(peer.Address))
+		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. "+
+			"Run this command on that node's machine or in its pod. If the network is safe: %s --addr %s", name, command, shell.Quote(peer.Address))
 	}
 	return other, nil
 }

@@ -26,7 +26,7 @@ func TestLeaveReportsStallOnce(t *testing.T) {
 
 // expectStallOnce runs a command at a node whose leave stalls, and is then cancelled.
 func expectStallOnce(t *testing.T, args ...string) {
-	const stall = "the others are full: take it back: dht leave --cancel peer1"
+	const stall = "the others are full: cancel the leave: dht leave --cancel peer1"
 	polled := make(chan struct{}, 10)
 	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/readyz" {
@@ -59,7 +59,7 @@ func TestLeaveWarnsIfNodeStillAcceptsWrites(t *testing.T) {
 			}
 		}))
 		got := dht.Run(t, "", nil, "leave", "--addr", leaver.Listener.Addr().String())
-		if got.Status != cli.ExitOK || got.Stdout != "" || strings.Contains(got.Stderr, "still takes writes") != wantWarning {
+		if got.Status != cli.ExitOK || got.Stdout != "" || strings.Contains(got.Stderr, "still accepts writes") != wantWarning {
 			t.Errorf("%s: got %+v, want a warning: %t", reason, got, wantWarning)
 		}
 	}

@@ -48,7 +48,7 @@ The exit status is 0 if the cluster is healthy, and 1 if it is unhealthy or no n
 		text, s, err := fetchStatus(ctx, c)
 		if err != nil {
 			if *clearBackup {
-				p.Warnf("--clear-backup is done, but the status cannot be shown")
+				p.Warnf("--clear-backup succeeded, but the status cannot be shown")
 			}
 			return err
 		}

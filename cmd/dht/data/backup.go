@@ -117,7 +117,7 @@ func (k *keepFlag) Type() string { return "time" }
 func (k *keepFlag) Set(text string) error {
 	keep, err := httpapi.ParseTTL(text)
 	if err != nil {
-		return errors.New("give days or hours, such as 180d or 12h (m means minutes), or leave it out to keep all points")
+		return errors.New("give days or hours, such as 180d or 12h (m means minutes), or omit the flag to keep all restore points")
 	}
 	if !strings.ContainsFunc(text, unicode.IsLetter) {
 		return fmt.Errorf("give a unit: %sd for days, or %[1]ss for seconds", text)
@@ -138,7 +138,7 @@ func (b *backup) checkFlags(cmd *cobra.Command, target string) error {
 	case isGiven("every") && b.every < minInterval:
 		return fmt.Errorf("--every %v: give %v or more", b.every, minInterval)
 	case target == "-" && *b.format == cli.OutputJSON:
-		return fmt.Errorf("--output %s: with '-', the backup itself is the output", *b.format)
+		return fmt.Errorf("--output %s cannot be used with '-', because the backup itself goes to standard output", *b.format)
 	}
 	return nil
 }
@@ -171,5 +171,5 @@ func (p backupProgress) clear() { p.count.Progress.Clear() }
 
 func (p backupProgress) reportRestart(cause error) {
 	p.clear()
-	p.Warnf("beginning anew: %s", cli.DescribeError(cause, false))
+	p.Warnf("restarting the backup: %s", cli.DescribeError(cause, false))
 }

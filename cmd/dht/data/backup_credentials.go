@@ -15,7 +15,7 @@ import (
 func (b *backup) reloadCredentials(c *client.Client) {
 	private.Of(c).ReloadTLS()
 	if err := b.loadToken(c); err != nil {
-		b.Warnf("warning: the last token stays in use: %s", err)
+		b.Warnf("warning: cannot reload the token, so the previous token stays in use: %s", err)
 	}
 }
 

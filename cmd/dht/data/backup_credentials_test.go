@@ -93,7 +93,7 @@ func TestContinuousBackupSurvivesCredentialRotation(t *testing.T) {
 	if points != len(afterPoint) {
 		t.Errorf("got %d points, want %d", points, len(afterPoint))
 	}
-	expectMessages(t, clitest.Result{Status: status, Stderr: messages.String()}, cli.ExitOK, "the last token stays in use")
+	expectMessages(t, clitest.Result{Status: status, Stderr: messages.String()}, cli.ExitOK, "the previous token stays in use")
 }
 
 func TestBackupRejectsUnusableTokenFile(t *testing.T) {

@@ -19,7 +19,7 @@ func (b *backup) toFile(ctx context.Context, c *client.Client, name string) erro
 	options := client.BackupOptions{Prefix: b.prefix, Consistent: b.consistent, Progress: progress.show}
 	options.SawTransactions = func() {
 		progress.clear()
-		b.Warnf("transactions ran meanwhile, so this backup may have parts of some: --consistent prevents that")
+		b.Warnf("transactions ran during the backup, so it may contain partial transactions: use --consistent to prevent that")
 	}
 
 	keys := 0

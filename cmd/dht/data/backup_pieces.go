@@ -49,7 +49,7 @@ func (r *repositoryBackup) fill(ctx context.Context) error {
 // startFill adds the pieces of a full backup in the background. The result goes to r.filled.
 func (r *repositoryBackup) startFill(ctx context.Context) {
 	c := *r.client // copy the client, because each restore point overwrites r.client.Waits
-	c.Waits = func(cause error) { r.Warnf("the full backup waits: %s", cli.DescribeError(cause, false)) }
+	c.Waits = func(cause error) { r.Warnf("the full backup is waiting: %s", cli.DescribeError(cause, false)) }
 	options := r.addOptions()
 	options.Progress = r.progressLogger()
 	options.Retrying = r.warnAboutPieceRetry
@@ -93,5 +93,5 @@ func (r *repositoryBackup) progressLogger() func(partitions, total, keys int) {
 }
 
 func (r *repositoryBackup) warnAboutPieceRetry(cause error) {
-	r.Warnf("beginning a piece anew: %s", cli.DescribeError(cause, false))
+	r.Warnf("restarting a piece of the full backup: %s", cli.DescribeError(cause, false))
 }

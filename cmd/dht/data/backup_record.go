@@ -25,7 +25,7 @@ func (r *repositoryBackup) record(ctx context.Context, added repository.Added) {
 
 	err := r.client.RecordBackupOf(limited, cli.RepositoryName(r.location), added.Time, r.every)
 	if err != nil && ctx.Err() == nil {
-		r.Warnf("warning: the point is saved, but 'dht status' may not show it: %s", cli.DescribeError(err, false))
+		r.Warnf("warning: the restore point is saved, but 'dht status' may not show it: %s", cli.DescribeError(err, false))
 	}
 
 	startsSchedule := r.every != 0 && added.Previous.IsZero()
@@ -45,8 +45,8 @@ func (r *repositoryBackup) warnAboutOtherSchedules(ctx context.Context) {
 
 	for _, other := range cluster.Backup.Repositories {
 		if other.Name != cli.RepositoryName(r.location) {
-			r.Warnf("the cluster also expects points in another repository, and reports them as overdue if they stop. "+
-				"If this one replaces it, run: dht status --clear-backup %s", shell.Quote(other.Name))
+			r.Warnf("the cluster also expects backups in another repository, and reports them as overdue if they stop. "+
+				"If this repository replaces the other one, run: dht status --clear-backup %s", shell.Quote(other.Name))
 		}
 	}
 }

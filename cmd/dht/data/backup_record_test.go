@@ -43,7 +43,7 @@ func TestClearBackupReportsSuccessWhenStatusRequestFails(t *testing.T) {
 
 	r := dht.At(node.URL).Run(t, "", "status", "--clear-backup")
 
-	expectMessages(t, r, cli.ExitError, "--clear-backup is done", "it needs metrics")
+	expectMessages(t, r, cli.ExitError, "--clear-backup succeeded", "it needs metrics")
 }
 
 func TestBackupToNewRepositoryExplainsHowToClearOldAlert(t *testing.T) {

@@ -22,10 +22,10 @@ func checkReplacement(p *cli.Program, name, cluster string, left bool) error {
 	case left && err != nil:
 		return fmt.Errorf("this node has left its cluster, and %s may be a backup of that cluster: %w", name, err)
 	case left:
-		return fmt.Errorf("%s is a backup of cluster %s, and stays as it is: this node has left its cluster, and has only the keys that it kept. "+
-			"Name a member with --addr, or give another FILE", name, cli.Truncate(former))
+		return fmt.Errorf("%s is a backup of cluster %s, and was not replaced: this node has left its cluster, "+
+			"and has only the keys that it kept. Name a member with --addr, or give another FILE", name, cli.Truncate(former))
 	case err == nil:
-		p.Warnf("warning: this backup of cluster %s replaces one of cluster %s in %s", cli.Truncate(cluster), cli.Truncate(former), name)
+		p.Warnf("warning: this backup of cluster %s replaces a backup of cluster %s in %s", cli.Truncate(cluster), cli.Truncate(former), name)
 	}
 	return nil
 }
@@ -81,7 +81,7 @@ func describeLoss(name, cluster, prefix string) string {
 	former, err := client.OpenBackup(file) // reads the whole file, so it comes last
 	switch {
 	case err != nil:
-		return "is a damaged backup"
+		return "is a corrupt backup"
 	case !strings.HasPrefix(former.Prefix, prefix):
 		return "is a backup with keys outside this prefix"
 	}

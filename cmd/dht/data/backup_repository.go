@@ -56,8 +56,8 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 
 	writer, err := repository.NewWriter(ctx, store)
 	if errors.Is(err, objstore.ErrLocked) && b.full {
-		return fmt.Errorf("%w: stop it, run this command, and start it again. "+
-			"After damage it is enough to restart a backup that has --every, which then verifies the last chain", err)
+		return fmt.Errorf("%w: stop that backup, run this command, and then start that backup again. "+
+			"If you only want to replace a corrupt chain, just restart the backup that runs with --every, which then verifies the last chain", err)
 	}
 	if err != nil {
 		return err
@@ -101,7 +101,7 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 			r.Warnf("warning: %s", cli.DescribeError(err, false))
 		default:
 			delay := min(r.every, maxRetryDelay)
-			r.Warnf("this point has failed, trying again in %v: %s", delay, cli.DescribeError(err, false))
+			r.Warnf("the backup failed, trying again in %v: %s", delay, cli.DescribeError(err, false))
 			r.nextPoint = time.Now().Add(delay)
 		}
 
@@ -117,7 +117,7 @@ func (r *repositoryBackup) repeat(ctx context.Context) error {
 	}
 
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return errors.New("--timeout has passed, so no more points are added")
+		return errors.New("--timeout has expired, so no more restore points will be added")
 	}
 	return nil
 }
@@ -149,7 +149,7 @@ func (r *repositoryBackup) addPoint(ctx context.Context) error {
 			return incrementErr
 		}
 		if err := r.fill(ctx); err != nil {
-			return fmt.Errorf("%w; the next backup goes on from the pieces that are saved", err)
+			return fmt.Errorf("%w; the next backup resumes from the saved pieces", err)
 		}
 	}
 }
@@ -163,7 +163,8 @@ func (r *repositoryBackup) addIncrementMeanwhile(ctx context.Context) error {
 	case err != nil:
 		return err
 	case r.every == 0: // scripts expect a single line on stdout, for the full point
-		r.Warnf("until the full backup is complete, the last point is the increment of %s", added.Time.Format(repository.TimeFormat))
+		r.Warnf("until the full backup is complete, the latest restore point is the incremental backup of %s",
+			added.Time.Format(repository.TimeFormat))
 		return nil
 	}
 	return r.finishPoint(ctx, added)
@@ -205,19 +206,19 @@ func (r *repositoryBackup) finishPoint(ctx context.Context, added repository.Add
 
 func (r *repositoryBackup) warnAbout(added repository.Added) {
 	if added.WhyFull != "" {
-		r.Warnf("this point is full, because %s", added.WhyFull)
+		r.Warnf("this is a full backup, because %s", added.WhyFull)
 	}
 	if added.Loss != "" && added.Loss != repository.Replaced { // Replaced is expected: the user gave --full
-		r.Warnf("warning: %s after the point of %s: to get it back, restore with --at %[2]s",
+		r.Warnf("warning: %s after the restore point of %s: to get the data back, restore with --at %[2]s",
 			added.Loss.Clause(), added.Previous.Format(repository.TimeFormat))
 	}
 	if added.FormerLabel != "" {
-		r.Warnf("warning: the cluster label is no longer %q. If this is a drill, give it a repository of its own: "+
-			"a restore from this one now gets the drill's data, unless you give --at %s",
+		r.Warnf("warning: the cluster label is no longer %q. If this is a drill, give it a separate repository. "+
+			"A restore from this repository now returns the drill's data, unless you give --at %s",
 			cli.Truncate(added.FormerLabel), added.Previous.Format(repository.TimeFormat))
 	}
 	if added.Time.Before(added.Previous) {
-		r.Warnf("warning: the clock has gone back since the point of %s: check 'dht restore --list' before you rely on --at",
+		r.Warnf("warning: the clock has gone back since the restore point of %s: check 'dht restore --list' before you rely on --at",
 			added.Previous.Format(repository.TimeFormat))
 	}
 	if added.Full && added.Keys == 0 {
@@ -243,7 +244,7 @@ func (r *repositoryBackup) expire(ctx context.Context) (points int, err error) {
 		return 0, nil
 	}
 	if err != nil {
-		err = fmt.Errorf("the point is saved, but --keep has failed: %w", err)
+		err = fmt.Errorf("the restore point is saved, but deleting old points (--keep) failed: %w", err)
 	}
 	return points, err
 }

@@ -30,12 +30,12 @@ func TestBackupRejectsInvalidFlags(t *testing.T) {
 		"- --full":           "--full needs a repository",
 		"new/ --every 999ms": "give 1s or more",
 		"new/ --every 0":     "give 1s or more",
-		"new/ --keep 0":      "leave it out to keep all points",
+		"new/ --keep 0":      "omit the flag to keep all restore points",
 		"new/ --keep 7":      "give a unit",
 		"new/ --keep 6M":     "m means minutes",
 		"s3:bucket/path/":    "s3://",
 		"me@store:/backups/": "start a local path with ./",
-		"- -o json":          "the backup itself is the output",
+		"- -o json":          "the backup itself goes to standard output",
 		"gs://bucket/path/":  "s3://",
 	} {
 		got := n.Run(t, "", clitest.SplitArgs("backup "+line)...)
@@ -103,7 +103,7 @@ func TestContinuousBackupRetriesFailuresAndExitsOnLockLoss(t *testing.T) {
 			t.Error(err)
 		}
 		kinds += point.Kind + " "
-		if second := n.Run(t, "", "backup", dir, "--full"); !strings.Contains(second.Stderr, "writing to this repository: stop it") {
+		if second := n.Run(t, "", "backup", dir, "--full"); !strings.Contains(second.Stderr, "writing to this repository: stop that backup") {
 			t.Errorf("a second writer: %+v", second)
 		}
 
@@ -158,7 +158,7 @@ func TestContinuousBackupReplacesCorruptChain(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	expectMessages(t, serveUntilFullPoint(t, n, dir), cli.ExitOK, "is damaged")
+	expectMessages(t, serveUntilFullPoint(t, n, dir), cli.ExitOK, "is corrupt")
 	runAll(t, n, "restore --check --at 0s "+dir)
 }
 

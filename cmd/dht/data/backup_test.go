@@ -38,14 +38,14 @@ func TestBackupAndRestoreOfPrefixWithScopedToken(t *testing.T) {
 
 	says(runWith("users", "backup", file), cli.ExitError, "lacks the permission")
 	says(runWith("users", "backup", file, "--prefix", "u"), cli.ExitError, "lacks the permission")
-	says(runWith("users", "backup", file, "--prefix", "users/*"), cli.ExitOK, "Type: dht backup FILE --prefix users/\n")
+	says(runWith("users", "backup", file, "--prefix", "users/*"), cli.ExitOK, "by prefix, run: dht backup FILE --prefix users/\n")
 	runWith("users", "count", "--prefix", "users/").Expect(t, "count", cli.ExitOK, "2\n")
 	says(runWith("users", "backup", file, "--encoded", "--prefix", "users%2F"), cli.ExitOK, `2 keys with the prefix "users/" in `+file)
 
 	says(runWith("", "restore", "--check", file), cli.ExitOK, `a complete backup of the keys with the prefix "users/" in cluster`)
 	says(runWith("", "restore", "--check", file, "--output", "json"), cli.ExitOK, `"users/"`)
-	says(runWith("all", "restore", file, "--prefix", "z"), cli.ExitError, `has only the keys with the prefix "users/", and so none with the prefix "z"`)
-	says(runWith("all", "restore", file, "--prefix", "users/*"), cli.ExitOK, "Type: dht restore FILE --prefix users/\n")
+	says(runWith("all", "restore", file, "--prefix", "z"), cli.ExitError, `has only the keys with the prefix "users/", so it has no keys with the prefix "z"`)
+	says(runWith("all", "restore", file, "--prefix", "users/*"), cli.ExitOK, "by prefix, run: dht restore FILE --prefix users/\n")
 
 	runWith("all", "del", "users/1").Expect(t, "del", cli.ExitOK, "")
 	says(runWith("users", "restore", file), cli.ExitOK, `this backup has only the keys with the prefix "users/"`)
@@ -71,17 +71,17 @@ func TestBackupOfDepartedNodeDoesNotOverwriteClusterBackup(t *testing.T) {
 	says(n.Run(t, "", "backup", nightly), cli.ExitOK, "20 keys")
 	says(n.Run(t, "", "leave"), cli.ExitOK, "")
 
-	says(n.Run(t, "", "backup", nightly), cli.ExitError, "stays as it is")
-	says(n.Run(t, "", "backup", nightly, "--consistent"), cli.ExitError, "stays as it is")
-	says(n.Run(t, "", "backup", nightly, "--addr", n.Address+","+n.Address), cli.ExitError, "stays as it is")
+	says(n.Run(t, "", "backup", nightly), cli.ExitError, "was not replaced")
+	says(n.Run(t, "", "backup", nightly, "--consistent"), cli.ExitError, "was not replaced")
+	says(n.Run(t, "", "backup", nightly, "--addr", n.Address+","+n.Address), cli.ExitError, "was not replaced")
 	says(n.Run(t, "", "restore", "--check", nightly), cli.ExitOK, ": 20 keys")
 
 	says(n.Run(t, "", "backup", own), cli.ExitOK, "")
 	says(n.Run(t, "", "backup", own), cli.ExitOK, "")
 	says(n.Run(t, "", "restore", "--check", own), cli.ExitOK, "backup of a node that had left its cluster")
 	piped := n.Run(t, "", "backup", "-").Stdout
-	says(member.Run(t, piped, "restore", "-"), cli.ExitOK, "has only the keys that this node kept")
+	says(member.Run(t, piped, "restore", "-"), cli.ExitOK, "has only the keys that the node kept")
 
 	says(n.Run(t, "", "leave", "--alone"), cli.ExitOK, "")
-	says(n.Run(t, "", "backup", nightly), cli.ExitOK, "replaces one of cluster")
+	says(n.Run(t, "", "backup", nightly), cli.ExitOK, "replaces a backup of cluster")
 }

@@ -49,7 +49,7 @@ func parseTimeOrAge(text string, now time.Time) (time.Time, error) {
 			return at, nil
 		}
 		if local, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
-			return time.Time{}, fmt.Errorf("it has no time zone: write %sZ for UTC, or %[1]s%s for local time", text, local.Format("-07:00"))
+			return time.Time{}, fmt.Errorf("the time zone is missing: write %sZ for UTC, or %[1]s%s for local time", text, local.Format("-07:00"))
 		}
 	}
 

@@ -70,10 +70,10 @@ func (e *exactRestore) commandLine() string { return "restore " + shell.Quote(e.
 func (e *exactRestore) question() string {
 	at := e.backup.Time.Local().Format("2 Jan 2006 at 15:04:05 MST")
 	if e.options.Key != "" {
-		return fmt.Sprintf("Make the key %q what it was on %s?", cli.Truncate(e.options.Key), at)
+		return fmt.Sprintf("Revert the key %q to its state on %s?", cli.Truncate(e.options.Key), at)
 	}
 	scope := cmp.Or(cli.PrefixPhrase(e.options.Prefix), " of the cluster")
-	return fmt.Sprintf("Make all keys%s what they were on %s?", scope, at)
+	return fmt.Sprintf("Revert all keys%s to their state on %s?", scope, at)
 }
 
 // pass compares the cluster with the backup. Unless it is a dry run, it removes the differences.
@@ -126,7 +126,7 @@ func (e *exactRestore) checkCluster(cluster string) error {
 		return fmt.Errorf("the keys were counted in cluster %s, but now cluster %s responds", e.cluster, cluster)
 	}
 	if e.cluster == "" && cluster != e.backup.Cluster {
-		e.Warnf("the backup is of cluster %s, and this is cluster %s", cli.Truncate(e.backup.Cluster), cluster)
+		e.Warnf("the backup is from cluster %s, but the target is cluster %s", cli.Truncate(e.backup.Cluster), cluster)
 	}
 	e.cluster = cluster
 	return nil

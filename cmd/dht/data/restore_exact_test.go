@@ -82,7 +82,7 @@ func TestExactRestoreWritesOnlyChangedKeysAfterConfirmation(t *testing.T) {
 	n.Run(t, "", "restore", file, "--exact", "--dry-run", "--yes").Expect(t, "a dry run", cli.ExitOK, plan)
 	expectMessages(t, n.Run(t, "", "restore", file, "--exact", "--dry-run", "-o", "json"), cli.ExitOK, `"to_delete": 2`, `"to_restore": 4`)
 	expectMessages(t, n.Run(t, "yes\n", "restore", file, "--exact"), cli.ExitError, plan, "add --yes")
-	expectMessages(t, n.RunOnTerminal(t, "no\n", "restore", file, "--exact"), cli.ExitError, plan, "stop the writers", "Make all keys of the cluster")
+	expectMessages(t, n.RunOnTerminal(t, "no\n", "restore", file, "--exact"), cli.ExitError, plan, "stop the writers", "Revert all keys of the cluster")
 	expectState(t, n, changed)
 
 	expectMessages(t, n.RunOnTerminal(t, "yes\n", "restore", file, "--exact"), cli.ExitOK, "4 keys written, 2 deleted, 3 unchanged, 0 failed\n")
@@ -204,7 +204,7 @@ func TestInterruptedExactRestoreCompletesOnRerun(t *testing.T) {
 		runAll(t, n, "put a w", "del b", "put e v")
 		allowed.Store(int64(i))
 		expectMessages(t, dht.At(proxy.URL).Run(t, backup, "restore", "-", "--exact", "--yes"), cli.ExitError, "run this again")
-		expectMessages(t, n.Run(t, backup, "restore", "-", "--exact", "--yes"), cli.ExitOK, "the backup is of cluster", "stop the writers")
+		expectMessages(t, n.Run(t, backup, "restore", "-", "--exact", "--yes"), cli.ExitOK, "the backup is from cluster", "stop the writers")
 		expectState(t, n, saved)
 	}
 	n.Run(t, backup, "restore", "-", "--exact").Expect(t, "with nothing to do", cli.ExitOK, "0 keys written, 0 deleted, 4 unchanged, 0 failed\n")
@@ -232,6 +232,6 @@ func TestExactRestoreStaysWithinThePrefixOfBackupAndToken(t *testing.T) {
 
 	t.Setenv("DHT_TOKEN", admin.Stderr)
 	runAll(t, n, "put a/2 v")
-	expectMessages(t, n.RunOnTerminal(t, "yes\n", "restore", part, "--exact"), cli.ExitOK, `Make all keys with the prefix "a/"`)
+	expectMessages(t, n.RunOnTerminal(t, "yes\n", "restore", part, "--exact"), cli.ExitOK, `Revert all keys with the prefix "a/"`)
 	expectState(t, n, want)
 }

@@ -26,7 +26,7 @@ func (r *restore) runOnFile() error {
 
 	b, err := r.verify(file)
 	if file.spoolErr != nil {
-		return fmt.Errorf("cannot keep the backup while it is checked: %w; set TMPDIR to a directory with more space", file.spoolErr)
+		return fmt.Errorf("cannot write a temporary copy of the backup to verify it: %w; set TMPDIR to a directory with more space", file.spoolErr)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w; nothing was written", r.source, err)

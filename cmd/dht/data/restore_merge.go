@@ -97,9 +97,10 @@ func (r *restore) printMergeCounts(c *mergeCounts) error {
 	if c.otherTTL > 0 {
 		counts["other_ttl"] = c.otherTTL
 		text += fmt.Sprintf("; %d left with another TTL", c.otherTTL)
-		r.Warnf("warning: the expiry of %s, such as %q, is not that in the backup. It stays, because the renewal in the cluster "+
-			"may be the later one. To take the backup's, restore with --overwrite or --exact. Both also replace all newer values, "+
-			"so check with --dry-run first, and back up the cluster to a new file", cli.FormatKeyCount(c.otherTTL), cli.Truncate(c.otherTTLKey))
+		r.Warnf("warning: the expiry of %s, such as %q, differs from the backup. The cluster's expiry was kept, "+
+			"because it may come from a later renewal. To use the backup's expiry, restore with --overwrite or --exact. "+
+			"Both also replace all newer values, so check with --dry-run first, and back up the cluster to a new file",
+			cli.FormatKeyCount(c.otherTTL), cli.Truncate(c.otherTTLKey))
 	}
 	return r.printResult(counts, c.expired, text)
 }

@@ -54,7 +54,7 @@ func (o *restoreObserver) AwaitsSpace(cause error) {
 	isNewWait := time.Since(o.lastFull) > time.Minute
 	o.lastFull = time.Now()
 	if isNewWait {
-		o.warnf("the cluster is full, so the restore waits up to %d minutes for space; if you interrupt it, a later run does the rest: %s",
+		o.warnf("the cluster is full, so the restore waits up to %d minutes for space; you can interrupt it and run it again later: %s",
 			restoreRetryMinutes, cli.DescribeError(cause, false))
 	}
 }
@@ -76,7 +76,7 @@ func (o *restoreObserver) warnOfLateWrites() {
 	for _, address := range slices.Sorted(maps.Keys(o.lateWrites)) {
 		if effect, ok := effects[o.lateWrites[address]]; ok {
 			o.warnf("warning: the node at %s has not confirmed some writes. If it is frozen or cut off, it may execute them later, "+
-				"and %s: restart it to rule that out", address, effect)
+				"and %s: restart that node to prevent this", address, effect)
 		}
 	}
 }

@@ -58,7 +58,8 @@ func (r *restore) restorePoint(ctx context.Context, store objstore.Store) error 
 		if unpin, err := repository.Pin(ctx, store, point); err == nil {
 			defer unpin()
 		} else if ctx.Err() == nil {
-			r.Warnf("warning: cannot pin this point, so see that no 'dht backup --keep' deletes it meanwhile: %s", err)
+			r.Warnf("warning: cannot protect this restore point from deletion, "+
+				"so make sure that 'dht backup --keep' does not delete it during the restore: %s", err)
 		}
 	}
 
@@ -82,7 +83,7 @@ func (r *restore) selectPoint(ctx context.Context, store objstore.Store) (reposi
 	}
 
 	if r.at.After(time.Now()) { // probably local time written with a Z, which selects too late a point
-		r.Warnf("warning: --at %s is in the future, so check its time zone: now it is %s", r.at.text, time.Now().UTC().Format(time.RFC3339))
+		r.Warnf("warning: --at %s is in the future, so check its time zone: the current time is %s", r.at.text, time.Now().UTC().Format(time.RFC3339))
 	}
 	r.point = point.Time.Format(repository.TimeFormat)
 	r.Warnf("using the point of %s", r.point)
@@ -107,7 +108,8 @@ func (r *restore) warnOfLosses(points []repository.Point, selected repository.Po
 	for i, p := range points {
 		if before, ok := repository.BeforeLoss(points, i); ok {
 			r.beforeLoss = before.Time.Format(repository.TimeFormat)
-			r.Warnf("warning: %s before this point, so it may lack keys: unless they were restored since, use --at %s",
+			r.Warnf("warning: %s before this restore point, so the point may lack keys. "+
+				"Unless those keys were restored before the point was taken, use --at %s",
 				p.Loss.Clause(), r.beforeLoss)
 		}
 		if p.ID == selected.ID {

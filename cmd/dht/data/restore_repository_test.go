@@ -39,7 +39,7 @@ func TestRestoreFromARepository(t *testing.T) {
 	expectMessages(t, restore(""), cli.ExitOK)
 	expectState(t, n, second)
 	expectMessages(t, restore("--at 2999-01-01T00:00Z --dry-run"), cli.ExitOK, "is in the future", "using the point of "+late)
-	expectMessages(t, restore("--at 7d"), cli.ExitError, "the first is of "+early)
+	expectMessages(t, restore("--at 7d"), cli.ExitError, "the earliest is from "+early)
 	expectMessages(t, restore("--exact --yes --prefix a/ --at "+early), cli.ExitOK, "2 keys written, 1 deleted, 0 unchanged")
 	expectState(t, n, first)
 	expectMessages(t, offline.Run(t, "", "restore", dir, "--at", "0s"), cli.ExitError, "run this again with --at "+late)

@@ -124,7 +124,7 @@ func (r errorExplainer) Read(p []byte) (int, error) {
 }
 
 func damaged(err error) error {
-	return fmt.Errorf("the compressed file is truncated or damaged (%w)", err)
+	return fmt.Errorf("the compressed file is truncated or corrupt (%w)", err)
 }
 
 // rejectBinary returns an error if the file is not text.

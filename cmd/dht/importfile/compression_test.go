@@ -51,7 +51,7 @@ func TestCompressedFiles(t *testing.T) {
 		whole := compress(name, long.String())
 		for _, length := range []int{8, len(whole) * 9 / 10, len(whole) - 1} {
 			lines := strings.Split(strings.TrimSpace(read(whole[:length], Options{})), "\n")
-			expect(t, name+" truncated", lines[len(lines)-1], "…truncated or damaged…")
+			expect(t, name+" truncated", lines[len(lines)-1], "…truncated or corrupt…")
 			if len(lines) > 1 && !strings.HasSuffix(lines[len(lines)-2], ".") {
 				t.Errorf("%s: a part of a row was read: %s", name, lines[len(lines)-2])
 			}

@@ -44,7 +44,7 @@ const maxCells = 1 << 16
 // nullCell is NULL in the text exports of PostgreSQL and MySQL. It is read as an empty cell, as in their CSV exports.
 const nullCell = `\N`
 
-const quoteAdvice = `If quotes are text in this file, add --quotes no; if it writes them as \", add --escapes yes`
+const quoteAdvice = `If quotes are ordinary characters in this file, add --quotes no; if they are escaped as \", add --escapes yes`
 
 var errAfterQuote = errors.New("text follows the closing quote of a cell. " + quoteAdvice)
 
@@ -103,7 +103,7 @@ func (s *csvScanner) consume(c byte) error {
 	case c == ' ':
 		s.state = closed
 	case s.row.lineBreaks > 0: // the quotes may be mismatched, so later rows cannot be trusted
-		return lineErrorf(s.row.line, "a quote in this row is not closed, or one in line %d is not doubled. %s", s.line, quoteAdvice)
+		return lineErrorf(s.row.line, "a quote in this row is not closed, or a quote in line %d is not doubled. %s", s.line, quoteAdvice)
 	default:
 		s.state = unquoted
 		s.row.err = errAfterQuote

@@ -96,7 +96,7 @@ func detectTable(h head, o *Options) (Format, reader, error) {
 		return "", nil, explainNoTable(h, o, err)
 	}
 	if len(alternatives) > 0 {
-		o.warnf("the table is read as with %s, but the key's column is named elsewhere too: if that is the header, %s",
+		o.warnf("reading the table with %s, but another possible header also has the key column. To use that header, %s",
 			found.flags(), adviseOneOf(alternatives, (*header).flags))
 	}
 
@@ -121,11 +121,12 @@ func explainNoTable(h head, o *Options, err error) error {
 	case errors.Is(err, errUnknownFormat) && !h.whole:
 	case errors.Is(err, errDrawnTable): // keep this error: it quotes no input, and names the right flag
 	case hasVariables && o.Key != "":
-		return fmt.Errorf("the file is not a table with the column %.80q. If it is a .env file, its names are the keys: leave --key out", o.Key)
+		return fmt.Errorf("the file is not a table with the column %.80q. If it is a .env file, omit --key, "+
+			"because the variable names are the keys", o.Key)
 	case hasVariables:
 		return errors.New("the file has lines such as NAME=value. If it is a .env file, add --format env; if it is a table, add --key FIELD")
 	case slices.ContainsFunc(lines, startsJSON):
-		return fmt.Errorf("JSON has no comments, titles or code fences, so remove them. As it is, %w", err)
+		return fmt.Errorf("if the file is JSON, remove its comments, titles and code fences. Reading it as a table failed: %w", err)
 	}
 	return err
 }

@@ -15,7 +15,7 @@ import (
 // If a file contains several JSON objects, each is a row. A single object is a row if it has the key field. Otherwise
 // it is read as a map of keys to values or, with --key, as a wrapper around an array of rows.
 
-const mapAdvice = "if each member is a key, add --format map"
+const mapAdvice = "to store each field of the object as a separate key, add --format map"
 
 // detectObject chooses the reader for a text that starts with a JSON object.
 func detectObject(h head, o *Options) (Format, reader, error) {
@@ -57,16 +57,16 @@ func errSeveralArrays(names []string) error {
 func checkMap(h head, obj *outline, o *Options) error {
 	switch {
 	case len(obj.lists) > 0 && exportAdvice(obj.names) == etcdAdvice:
-		return errors.New(etcdAdvice + "; if the array has the rows as they should be stored, add --key FIELD; " + mapAdvice)
+		return errors.New(etcdAdvice + "; to store the array's rows without decoding them, add --key FIELD; " + mapAdvice)
 	case len(obj.lists) > 0:
-		return fmt.Errorf("the member %.80q is an array of objects. If each is a row, name the field that has its key with --key FIELD, "+
-			"or for records add %s; %s", obj.lists[0], rowsFlag(obj.lists[0]), mapAdvice)
+		return fmt.Errorf("the field %.80q is an array of objects. To import each object as a row, name its key field with --key FIELD; "+
+			"if the objects are dht records, add %s; %s", obj.lists[0], rowsFlag(obj.lists[0]), mapAdvice)
 	case slices.ContainsFunc(obj.names, isID):
-		return fmt.Errorf("the file is one object, with %s. If it is a row, %s; %s", listNames(obj.names), keyAdvice(obj.names), mapAdvice)
+		return fmt.Errorf("the file is one object with the fields %s. If it is a row, %s; %s", listNames(obj.names), keyAdvice(obj.names), mapAdvice)
 	case isErrorResponse(h.text, obj.names):
-		return errors.New("the file is an error message, so the export that wrote it has failed; " + mapAdvice)
+		return errors.New("the file looks like an error message from a failed export; " + mapAdvice)
 	case slices.ContainsFunc(obj.names, func(name string) bool { return name == "value" || name == "op" || name == "event" }):
-		o.warnf("each member of the object is stored as a key (--format map): if the object is one row, %s", keyAdvice(obj.names))
+		o.warnf("each field of the object is stored as a key (--format map): if the object is one row, %s", keyAdvice(obj.names))
 	}
 	return nil
 }

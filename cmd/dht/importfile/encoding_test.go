@@ -18,7 +18,7 @@ func TestInvalidCharacterIsNotSilentlyReplaced(t *testing.T) {
 		"half a pair":    {start + "\x3d\xd8", Options{}, "refused: …truncated"},
 		"without a mark": {"\x00A\x00=\x00", Options{}, "refused: …truncated"},
 		"UTF-32":         {"\xff\xfe\x00\x00A\x00\x00\x00=\x00\x00\x00x\x00", Options{}, "refused: …truncated"},
-		"unpaired":       {start + "\x3d\xd8x\x00", Options{}, "refused: …0xd83d…damaged"},
+		"unpaired":       {start + "\x3d\xd8x\x00", Options{}, "refused: …corrupt…0xd83d"},
 		"a real U+FFFD":  {start + "\xfd\xff\x3d\xd8\x00\xde", Options{}, "A=\uFFFD😀"},
 	})
 }

@@ -33,7 +33,7 @@ const (
 	doubleQuoteEscapes = `nrt"\$`
 	singleQuoteEscapes = `'\` // as in python-dotenv; shells have no escapes in single quotes
 
-	envQuoteAdvice   = "If quotes are text in this file, add --quotes no; if backslashes are, add --escapes no"
+	envQuoteAdvice   = "If quotes are ordinary characters in this file, add --quotes no; if backslashes are ordinary characters, add --escapes no"
 	propertiesAdvice = "if this is a Java .properties file, add --quotes no --escapes yes"
 )
 
@@ -47,7 +47,7 @@ type envReader struct {
 
 func readEnv(in *bufio.Reader, o *Options, emit func(Row) error) error {
 	if o.Key != "" {
-		return errors.New("the names of a .env file are its keys: leave --key out")
+		return errors.New("--key does not apply to a .env file, whose variable names are the keys: leave --key out")
 	}
 
 	r := envReader{lineReader: newLineReader(in), options: o}
@@ -85,7 +85,7 @@ func (r *envReader) readAssignment(line string) error {
 	switch {
 	case name != nil:
 	case iniSection.MatchString(strings.TrimSpace(line)):
-		return lineErrorf(r.row.Line, "the line starts a section, which a .env file does not have: import each section by itself, with --key-prefix")
+		return lineErrorf(r.row.Line, "the line starts a section, but .env files have no sections: import each section separately, with --key-prefix")
 	case !utf8.ValidString(line):
 		r.row.Err = errNotUTF8
 		return nil
@@ -121,14 +121,15 @@ func (r *envReader) readValue(text string) (string, error) {
 	isQuoted := r.isQuoted(whole, bare)
 	isProperty := strings.Contains(r.row.Op.Key, ".") // shell variable names cannot contain dots
 	if o.Quotes == Unset && isProperty && (isQuoted || bare != whole) {
-		o.warnf("line %d is read without its quotes, comment or trailing space (--quotes yes): "+propertiesAdvice, r.row.Line)
+		o.warnf("line %d: quotes, comments and trailing spaces are removed from the value (--quotes yes): "+propertiesAdvice, r.row.Line)
 	}
 
 	if isQuoted {
 		return r.readQuoted(whole[0], whole[1:])
 	}
 	if strings.HasPrefix(bare, "`") {
-		o.warnf("line %d has a value that starts with a backtick, which is stored: if it is a quote, as for Node's dotenv, add --quotes yes", r.row.Line)
+		o.warnf("line %d has a value that starts with a backtick, which is stored as part of the value: if backticks are quotes, "+
+			"as in Node's dotenv, add --quotes yes", r.row.Line)
 	}
 	return r.readUnquoted(bare)
 }
@@ -164,7 +165,7 @@ func (r *envReader) readUnquoted(text string) (string, error) {
 		joined.WriteString(text[:len(text)-1])
 		next, err := r.readLine()
 		if err == io.EOF || joined.Len()+len(next) > maxRowBytes {
-			return "", lineErrorf(r.row.Line, "the value of %.80s is continued by backslashes, and does not end", r.row.Op.Key)
+			return "", lineErrorf(r.row.Line, "the value of %.80s is continued with a trailing backslash, but never ends", r.row.Op.Key)
 		}
 		if err != nil {
 			return "", err
@@ -202,7 +203,8 @@ func (r *envReader) readQuoted(quote byte, text string) (string, error) {
 	switch {
 	case isBlankOrComment(rest):
 	case v.isMultiline: // an unclosed quote has probably swallowed other assignments
-		return "", lineErrorf(r.row.Line, "the quote of %.80s is not closed, or text follows it. %s", r.row.Op.Key, envQuoteAdvice)
+		return "", lineErrorf(r.row.Line, "the quoted value of %.80s is not closed, or text follows its closing quote. %s",
+			r.row.Op.Key, envQuoteAdvice)
 	default:
 		r.row.Err = errors.New("text follows the closing quote: put the whole value into one pair of quotes. " + envQuoteAdvice)
 		return "", nil
@@ -231,7 +233,7 @@ func (r *envReader) readToQuote(v *quotedValue, text string, find func(line stri
 
 		next, err := r.readLine()
 		if err == io.EOF || v.text.Len()+len(next) > maxRowBytes {
-			return "", lineErrorf(r.row.Line, "the quote of %.80s is %w. %s", r.row.Op.Key, errNeverClosed, envQuoteAdvice)
+			return "", lineErrorf(r.row.Line, "the quoted value of %.80s is %w. %s", r.row.Op.Key, errNeverClosed, envQuoteAdvice)
 		}
 		if err != nil {
 			return "", err
@@ -291,7 +293,7 @@ func (r *envReader) unescapeQuoted(quote byte, text string) string {
 	case mayBeEscaped(text, value, all):
 		r.options.warnf("line %d has backslashes that are stored as they are: if they are escapes, add --escapes yes", r.row.Line)
 	case quote == '"' && literalBackslashes > 0 && value != text: // as in "C:\Users\new"
-		r.options.warnf("line %d has backslashes of which only some are escapes: if all are text, add --escapes no", r.row.Line)
+		r.options.warnf("line %d has backslashes, and some were read as escapes: to store all of them literally, add --escapes no", r.row.Line)
 	}
 	return value
 }

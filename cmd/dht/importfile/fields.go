@@ -71,12 +71,14 @@ var roundedNumber = regexp.MustCompile(`^-?\d([.,]\d+)?[eE]\+\d+$`)
 func checkKey(field, key string, o *Options) error {
 	switch {
 	case key == "":
-		return fmt.Errorf("%.80q is empty, so the row has no key", field)
+		return fmt.Errorf("the key field %.80q is empty, so the row has no key", field)
 	case o.Verbatim:
 	case strings.Contains(key, "+") && roundedNumber.MatchString(key):
-		return fmt.Errorf("%.80q is %.80s, a number that has lost its last digits: export the field as text, or if this is the key, add --verbatim", field, key)
+		return fmt.Errorf("the key field %.80q is %.80s, a number that has lost its last digits: export the field as text, "+
+			"or add --verbatim to use this key unchanged", field, key)
 	case strings.HasPrefix(key, `="`) && strings.HasSuffix(key, `"`): // exports write ="007" so that Excel keeps leading zeros
-		return fmt.Errorf("%.80q is the formula %.80q: export the field as plain text, or if this is the key, add --verbatim", field, key)
+		return fmt.Errorf("the key field %.80q is the formula %.80q: export the field as plain text, "+
+			"or add --verbatim to use this key unchanged", field, key)
 	}
 	return nil
 }

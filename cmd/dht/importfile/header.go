@@ -33,11 +33,11 @@ var (
 	ruleLine = regexp.MustCompile(`\A(?:.*\n){1,5}[| :]*---+[ :]*[|+][-|+ :]+\r?\n`)
 
 	errUnknownFormat = errors.New("the file is not JSON, a table or a .env file. If it is a table of one column, add --key NAME; " +
-		"for another separator than comma, semicolon, tab or |, add --separator")
+		"for a separator other than comma, semicolon, tab or |, add --separator")
 )
 
-var errDrawnTable = errors.New("the table is drawn for reading, as in Markdown or by psql, and its cells are padded: export it as CSV. " +
-	"If the dashes are data, add --separator '|'")
+var errDrawnTable = errors.New("the table is formatted for display, as in Markdown or by psql, and its cells are padded: " +
+	"export it as CSV. If the dashes are data, add --separator '|'")
 
 // header is a candidate for a CSV file's header row.
 type header struct {
@@ -85,7 +85,7 @@ func findHeader(h head, o *Options) (found *header, alternatives []*header, err 
 	switch {
 	case len(found.names) == 1 && len(likely.names) > 1 && strings.IndexByte(o.Key, likely.separator) >= 0:
 		// --key lists all the columns, and matched only because a wrong separator left the header unsplit.
-		return nil, nil, fmt.Errorf("--key takes one column, and the table has %s", listNames(likely.names))
+		return nil, nil, fmt.Errorf("--key takes a single column name, and the table's columns are %s", listNames(likely.names))
 	case found.separator == '|' && o.Separator == 0 && ruleLine.Match(h.text):
 		return nil, nil, errDrawnTable
 	}

@@ -40,9 +40,9 @@ func readWrappedArray(in *bufio.Reader, o *Options, emit func(Row) error) error 
 	case err != nil:
 		return err
 	case len(arrays) == 0:
-		return fmt.Errorf("the object has no member %.80q: check --rows", o.Rows)
+		return fmt.Errorf("the object has no field %.80q: check --rows", o.Rows)
 	case others > 0 && o.Rows == "":
-		o.warnf("the rows are those of %.80q (%s), and the other members are not imported: if the file is one row, add --rows .",
+		o.warnf("importing only the rows in %.80q (%s), and skipping the object's other fields: if the whole file is one row, add --rows .",
 			arrays[0], rowsFlag(arrays[0]))
 	}
 
@@ -90,7 +90,7 @@ func (r *objectReader) readObject() error {
 // readMap reads one object, whose members are the keys and values.
 func readMap(in *bufio.Reader, o *Options, emit func(Row) error) error {
 	if o.Key != "" {
-		return errors.New("the members of a map are its keys: leave --key out")
+		return errors.New("--key does not apply to --format map, where the field names are the keys: leave --key out")
 	}
 
 	s := newJSONScanner(in, o)

@@ -59,7 +59,7 @@ func (s *jsonScanner) expect(want byte) error {
 func (s *jsonScanner) unexpected(want string) error {
 	found, _ := s.in.Peek(20)                                // fewer bytes will do
 	shown := valueSign.Split(string(firstLine(found)), 2)[0] // a password may follow "=" in a .env file
-	return lineErrorf(s.line, "not JSON from %q on: expected %s", shown, want)
+	return lineErrorf(s.line, "invalid JSON at %q: expected %s", shown, want)
 }
 
 // expectEnd returns an error unless only white space is left.

@@ -64,4 +64,4 @@ func (r *lineReader) lineBreak(verbatim bool) (text string, changed bool) {
 	return "\n", r.lineEnd != "\n"
 }
 
-const lineBreakWarning = "line %d has a CR within a value, and the line break is stored as LF: to keep it, add --verbatim"
+const lineBreakWarning = "line %d has a CR within a value, and the line break is stored as LF: to keep the CR, add --verbatim"

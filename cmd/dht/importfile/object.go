@@ -73,7 +73,7 @@ func (obj object) ttl(o *Options) (time.Duration, error) {
 
 	raw, err := obj.field(o.TTL)
 	if err != nil {
-		o.warnf("a value never expires, because %v: check --ttl-field", err)
+		o.warnf("a value is imported without a TTL, because %v: check --ttl-field", err)
 		return 0, nil
 	}
 	if string(raw) == "null" {
@@ -173,7 +173,7 @@ func checkJSON(text []byte) error {
 	}
 	err := json.Unmarshal(text, new(json.RawMessage))
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Errorf("not JSON from %.20q on: %w", text[max(syntax.Offset-1, 0):], err)
+		return fmt.Errorf("invalid JSON at %.20q: %w", text[max(syntax.Offset-1, 0):], err)
 	}
 	return err
 }
@@ -197,7 +197,7 @@ func (obj object) field(name string) ([]byte, error) {
 		}
 	}
 
-	return nil, fmt.Errorf("the object has no field %.80q, but %s", name, listNames(obj.names))
+	return nil, fmt.Errorf("the object has no field %.80q (it has %s)", name, listNames(obj.names))
 }
 
 // wholeFloat matches numbers such as 42.0, which pandas writes for an integer column with missing values. Numbers of

@@ -72,11 +72,11 @@ func (o *Options) checkFormat(f Format) error {
 	hasDialect := o.Quotes != Unset || o.Escapes != Unset
 	switch {
 	case o.Header != 0 && !f.isTable():
-		return errors.New("--header is for tables: leave it out")
+		return errors.New("--header applies only to tables: leave it out")
 	case o.Rows != "" && f != JSON && f != Records:
-		return errors.New("--rows is for JSON objects: leave it out")
+		return errors.New("--rows applies only to JSON objects: leave it out")
 	case hasDialect && !f.isTable() && f != Env:
-		return errors.New("--quotes and --escapes are for tables and .env files: leave them out, or give --format")
+		return errors.New("--quotes and --escapes apply only to tables and .env files: leave them out, or give --format")
 	}
 	return nil
 }

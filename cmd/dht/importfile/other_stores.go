@@ -10,10 +10,10 @@ import (
 // them, so that messages can point to the migration guide. It does not affect what is stored.
 
 const (
-	recipeAdvice = "convert it with jq, by the recipe in docs/guides/migration.md"
+	recipeAdvice = "convert the file with jq, as described in docs/guides/migration.md"
 
-	consulAdvice = "if this is from Consul, its values are in base64, which no flag decodes: " + recipeAdvice
-	etcdAdvice   = "if this is from etcd, its keys and values are in base64, which no flag decodes: " + recipeAdvice
+	consulAdvice = "if this is from Consul, its values are in base64, which dht import does not decode: " + recipeAdvice
+	etcdAdvice   = "if this is from etcd, its keys and values are in base64, which dht import does not decode: " + recipeAdvice
 )
 
 // exportAdvice returns conversion advice if the member names look like a Consul or etcd export, and otherwise "".
@@ -40,7 +40,7 @@ func reportEncodedValue(obj object, o *Options) {
 	}
 
 	if _, err := base64.StdEncoding.DecodeString(strings.Trim(string(obj.values[i]), `"`)); err == nil {
-		o.warnf("the values are stored as the file has them; %s", advice)
+		o.warnf("the values are stored without decoding; %s", advice)
 	}
 }
 

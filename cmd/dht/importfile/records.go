@@ -117,9 +117,9 @@ func importRecord(text []byte, o *Options) (record.Operation, error) {
 	case isErrorResponse(text, obj.names):
 		err = fmt.Errorf("the line is an error message, so the export that wrote it is incomplete: %.200s", compact(obj.text))
 	case !isRecord(obj.names):
-		err = fmt.Errorf(`the object has no "key", but %s: %s`, listNames(obj.names), keyAdvice(obj.names))
+		err = fmt.Errorf(`the object has no "key" field (it has %s): %s`, listNames(obj.names), keyAdvice(obj.names))
 	case slices.ContainsFunc(obj.names, isForeignField):
-		err = fmt.Errorf("%w. If the object is data and no operation: %s", err, keyAdvice(obj.names))
+		err = fmt.Errorf("%w. If the object is a row of data rather than a dht record: %s", err, keyAdvice(obj.names))
 	}
 	return op, err
 }
@@ -154,7 +154,7 @@ func reportIgnored(text []byte, op *record.Operation, o *Options) {
 
 		if isIgnored {
 			o.leaveOut(unitField, 1)
-			o.warnf("a record has no use for its field %q, which is left out: to store whole objects, give --key FIELD, "+
+			o.warnf("the field %q is not part of a dht record, and is ignored: to store whole objects, give --key FIELD, "+
 				"and --ttl-field if they expire; "+mapAdvice, name)
 		}
 	}

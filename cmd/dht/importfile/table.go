@@ -81,7 +81,7 @@ func (t *table) findColumn(name string) (int, error) {
 	}
 	i := findName(t.names, name)
 	if i < 0 {
-		return i, fmt.Errorf("the table has no column %.80q, but %s", name, listNames(t.names))
+		return i, fmt.Errorf("the table has no column %.80q (it has %s)", name, listNames(t.names))
 	}
 	return i, nil
 }

@@ -26,7 +26,7 @@ func (t *table) reportHeader(row *csvRow, titles int, o *Options) {
 		hasDroppedCR := row.droppedCR && strings.Contains(name, "\n")
 		if hasDroppedCR || (name != "" && name != row.cells[i]) {
 			o.change(unitName)
-			o.warnf("the name of the column %.40q loses white space: to keep it, add --verbatim", name)
+			o.warnf("white space is removed from the column name %.40q: to keep it, add --verbatim", name)
 		}
 	}
 }
@@ -34,8 +34,8 @@ func (t *table) reportHeader(row *csvRow, titles int, o *Options) {
 // reportDialect warns if a row may be from a program that does not follow RFC 4180.
 func (t *table) reportDialect(row *csvRow, o *Options) {
 	if o.Quotes == Unset && row.err == nil && t.quotesMayBeText(row) {
-		o.warnf("line %d has a cell in quotes, as spreadsheets write it (--quotes yes): "+
-			"if the quotes are text, and each line is a row, add --quotes no", row.line)
+		o.warnf("line %d has a quoted cell, whose quotes are removed (--quotes yes): if the quotes are part of the data, "+
+			"and each line is one row, add --quotes no", row.line)
 	}
 	if o.Escapes == Unset && t.mayBeFromDatabase() && slices.ContainsFunc(row.cells, mayHaveEscapes) {
 		o.warnf("line %d has backslashes, which are stored as they are (--escapes no): "+
@@ -79,13 +79,13 @@ func (t *table) reportChanges(row *csvRow, key string, o *Options) {
 		o.warnf("line %d has white space around its key, which is dropped: to keep it, add --verbatim", row.line)
 	}
 	if !o.Verbatim && strings.HasSuffix(key, ".0") && wholeFloat.MatchString(key) { // kept, since it may be a version number
-		o.warnf("line %d has the key %q, which keeps its \".0\": if the column has integers, export them as such", row.line, key)
+		o.warnf(`line %d has the key %q, which keeps its ".0": if the column has integers, export them without decimals`, row.line, key)
 	}
 }
 
 func reportTotals(last *Row, o *Options) {
 	label := strings.ToLower(strings.TrimSuffix(last.Op.Key, ":"))
 	if !o.Verbatim && slices.Contains([]string{"total", "totals", "grand total", "sum"}, label) {
-		o.warnf("line %d has the key %q, and is imported like any row: remove it if it has totals", last.Line, last.Op.Key)
+		o.warnf("line %d has the key %q, and is imported like any row: remove the line if it is a summary row", last.Line, last.Op.Key)
 	}
 }

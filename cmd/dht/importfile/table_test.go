@@ -116,12 +116,12 @@ func TestCSVFileParsing(t *testing.T) {
 
 		"no --key":         {"People\nID;name\n1;Ada\n", Options{}, `refused: …columns "ID", "name": …--key ID`},
 		"more than a map":  {"key,value,n\na,1,2\n", Options{}, "refused: …--key key --value value…"},
-		"two keys":         {"id,n\n1,a\n", Options{Key: "id,n"}, `refused: --key takes one column, and the table has "id", "n"`},
+		"two keys":         {"id,n\n1,a\n", Options{Key: "id,n"}, `refused: --key takes a single column name, and the table's columns are "id", "n"`},
 		"Markdown":         {"| id | n |\n|---|:--|\n| 1 | a |\n", byID, "refused: …export it as CSV…"},
 		"dashes as data":   {"id|n\n---|---\n", Options{Key: "id", Separator: '|'}, `---={"id":"---","n":"---"}`},
 		"dashes and A=1":   {"id|n|m\n---||\n\"a\nA=1\n\"|1|2\n", byID, "refused: …--separator…"},
 		"psql":             {" id | n \n----+---\n  1 | a\n(1 row)\n", byID, "refused: …export it as CSV…"},
-		"a formula":        {"id,n\n=\"007\",a\n", byID, `failed: line 2: "id" is the formula…`},
+		"a formula":        {"id,n\n=\"007\",a\n", byID, `failed: line 2: the key field "id" is the formula…`},
 		"a wrong --key":    {"no;name\n1;Ada\n", byID, `refused: the table has no column "id": line 1 has "no", "name"…`},
 		"a wrong --value":  {"id,n\n", Options{Key: "id", Value: "m"}, `refused: the table has no column "m"…`},
 		"equal columns":    {"id,n,n\n1,2,3\n", byID, `refused: line 1: two columns are called "n"…`},
@@ -130,7 +130,7 @@ func TestCSVFileParsing(t *testing.T) {
 		"an empty file":    {"\n", byID, "refused: the file is empty"},
 		"a wrong encoding": {"id,n\n1,\x81\n", Options{Key: "id", Encoding: "windows-1252"}, "refused: …not windows-1252…"},
 
-		"bad rows": {"id,n\n,a\n1\n2,a,b\n1.23457E+18,a\n3,\"a\"b\n4,d\n", Options{Key: "id", KeyPrefix: "p/"}, `failed: line 2: "id" is empty…
+		"bad rows": {"id,n\n,a\n1\n2,a,b\n1.23457E+18,a\n3,\"a\"b\n4,d\n", Options{Key: "id", KeyPrefix: "p/"}, `failed: line 2: the key field "id" is empty…
 failed: line 3: the row has 1 cell, but the header has 2…
 failed: line 4: the row has 3 cells…needs quotes
 failed: line 5: …has lost its last digits…

@@ -27,10 +27,10 @@ func reportUnusedTTL(unused []string, o *Options) {
 	o.lastUnused = unused
 
 	if i := slices.IndexFunc(unused, ttlName.MatchString); i >= 0 {
-		o.warnf("the field %q is left out, so the values never expire: if they should, add --ttl-field %[1]s", unused[i])
+		o.warnf("the field %q is ignored, so the values never expire: to use it as the TTL, add --ttl-field %[1]s", unused[i])
 	} else if i := slices.IndexFunc(unused, expiryName.MatchString); i >= 0 {
-		o.warnf("the field %.80q is left out, so the values never expire: if they should, give the seconds that remain "+
-			"in --ttl-field; if it is a Unix time, %s", unused[i], recipeAdvice)
+		o.warnf("the field %.80q is ignored, so the values never expire: to set TTLs, "+
+			"point --ttl-field at a field with the remaining seconds; if the field is a Unix time, %s", unused[i], recipeAdvice)
 	}
 }
 

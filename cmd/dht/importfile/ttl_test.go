@@ -10,7 +10,7 @@ func TestExpiryFieldsOfOtherStoresGetAdvice(t *testing.T) {
 		"the advice":     {row(`"expiration_ttl":600`), Options{}, "…--value value --ttl-field expiration_ttl;…"},
 		"seconds":        {row(`"expiration_ttl":600`), values, "note: …add --ttl-field expiration_ttl\nk=v"},
 		"a time":         {row(`"expiresAt":1800000000`), values, "note: …expiresAt…Unix time…\nk=v"},
-		"milliseconds":   {"key,value,pttl\nk,v,5000\n", values, "note: …pttl…the seconds that remain…\nk=v"},
+		"milliseconds":   {"key,value,pttl\nk,v,5000\n", values, "note: …pttl…the remaining seconds…\nk=v"},
 		"a later row":    {row(`"n":1},{"key":"l","value":"v","ttl":5`), values, "k=v\nnote: …--ttl-field ttl\nl=v"},
 		"another word":   {row(`"settled":1,"BOTTLES":2`), values, "k=v"},
 		"no expiry":      {row(`"ttl":-1`), withTTL, "note: …as in Redis…\nk=v"},

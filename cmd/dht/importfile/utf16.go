@@ -34,7 +34,7 @@ func (d wideDecoder) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err
 		case size == 0:
 			return nDst, nSrc, transform.ErrShortSrc
 		case !utf8.ValidRune(r):
-			return nDst, nSrc, fmt.Errorf("the file is UTF-%d, but has the code %#x, which is no character: it is damaged", 8*d.unitBytes, uint32(r))
+			return nDst, nSrc, fmt.Errorf("the file is corrupt: it is UTF-%d, but contains the invalid code point %#x", 8*d.unitBytes, uint32(r))
 		case nDst+utf8.RuneLen(r) > len(dst):
 			return nDst, nSrc, transform.ErrShortDst
 		}

@@ -40,8 +40,8 @@ func openZstd(in io.Reader, obtainable func(wanted int64) int64) (unpacked, erro
 	if h.Decode(start) == nil && windowOf(&h) > affordable { // the decoder reports a bad header
 		needed := english.MiB(int64(min(windowOf(&h), maxZstdWindow)))
 		explain = func(err error) error {
-			return fmt.Errorf("%w, or it needs its whole window of %s, for which this process lacks the memory: "+
-				"raise the limit, or unpack it first with zstd -d --long=31", damaged(err), needed)
+			return fmt.Errorf("%w, or decompressing it needs a window of %s, which exceeds the available memory: "+
+				"raise the memory limit, or unpack it first with zstd -d --long=31", damaged(err), needed)
 		}
 		if in, err = withWindow(in, h.SingleSegment, affordable); err != nil {
 			return unpacked{}, err

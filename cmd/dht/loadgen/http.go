@@ -79,10 +79,10 @@ func ReadBody(r *bufio.Reader, body *bytes.Buffer) (status int, err error) {
 		return 0, err
 	}
 	if len(line) < before+digits {
-		return 0, fmt.Errorf("%q is no status line", line)
+		return 0, fmt.Errorf("invalid HTTP status line %q", line)
 	}
 	if status, err = strconv.Atoi(string(line[before : before+digits])); err != nil {
-		return 0, fmt.Errorf("%q is no status line", line)
+		return 0, fmt.Errorf("invalid HTTP status line %q", line)
 	}
 
 	length, last, err := readHeader(r)
@@ -92,7 +92,7 @@ func ReadBody(r *bufio.Reader, body *bytes.Buffer) (status int, err error) {
 	case length == lengthChunked:
 		err = readChunks(r, body)
 	case length < 0:
-		err = errors.New("the answer has neither Content-Length nor chunks")
+		err = errors.New("the response has neither Content-Length nor chunked encoding")
 	default:
 		err = readN(r, length, body)
 	}
@@ -125,7 +125,7 @@ func readHeader(r *bufio.Reader) (length int, last bool, err error) {
 
 		if digits, ok := headerValue(line, contentLength); ok {
 			if length, err = strconv.Atoi(string(digits)); err != nil || length < 0 {
-				return 0, false, fmt.Errorf("%q is no length", line)
+				return 0, false, fmt.Errorf("invalid Content-Length %q", line)
 			}
 		} else if value, ok := headerValue(line, connection); ok {
 			last = bytes.EqualFold(value, []byte("close"))
@@ -163,7 +163,7 @@ func readChunks(r *bufio.Reader, body *bytes.Buffer) error {
 		digits, _, _ := bytes.Cut(bytes.TrimRight(line, "\r\n"), []byte(";"))
 		size, err := strconv.ParseUint(string(digits), 16, 31)
 		if err != nil {
-			return fmt.Errorf("%q is no length of a chunk", line)
+			return fmt.Errorf("invalid chunk length %q", line)
 		}
 
 		if size == 0 {

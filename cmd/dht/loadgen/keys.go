@@ -42,7 +42,7 @@ func (k listed) Append(dst []byte, number int) []byte { return append(dst, k[num
 // validateKeys returns an error if a load cannot use the keys. It checks only the first one.
 func validateKeys(k Keys) error {
 	if k == nil || k.Count() < 1 {
-		return errors.New("a load needs keys")
+		return errors.New("the load needs at least one key")
 	}
 	first := k.Append(nil, 0)
 	if len(first) == 0 {
@@ -53,7 +53,7 @@ func validateKeys(k Keys) error {
 		isLetter := ('a' <= b && b <= 'z') || ('A' <= b && b <= 'Z')
 		isDigit := '0' <= b && b <= '9'
 		if !isLetter && !isDigit && b != '-' && b != '.' && b != '_' && b != '~' {
-			return fmt.Errorf("the key %q has a %q: letters, digits, '-', '.', '_' and '~' may be in it", first, b)
+			return fmt.Errorf("the key %q contains %q: only letters, digits, '-', '.', '_' and '~' are allowed", first, b)
 		}
 	}
 	return nil

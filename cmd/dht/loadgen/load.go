@@ -138,15 +138,15 @@ func (l *Load) Each(ctx context.Context, op Op, progress func(done int)) error {
 func (l *Load) validate() error {
 	switch {
 	case len(l.Targets) == 0:
-		return errors.New("a load needs a target")
+		return errors.New("the load needs a target address")
 	case l.Connections < 1:
-		return fmt.Errorf("%d connections: a load needs one", l.Connections)
+		return fmt.Errorf("%d connections: at least one is required", l.Connections)
 	case !(l.Reads >= 0 && l.Reads <= 1):
-		return fmt.Errorf("a share of reads of %v is not from 0 to 1", l.Reads)
+		return fmt.Errorf("the share of reads is %v, but must be from 0 to 1", l.Reads)
 	case l.Reads < 1 && l.ValueBytes < NonceBytes:
-		return fmt.Errorf("values of %d bytes: %d are needed, so that they differ", l.ValueBytes, NonceBytes)
+		return fmt.Errorf("values of %d bytes are too small: unique values need at least %d bytes", l.ValueBytes, NonceBytes)
 	case !(l.Skew >= 0 && l.Skew < 1):
-		return fmt.Errorf("a skew of %v is not from 0 to below 1", l.Skew)
+		return fmt.Errorf("the skew is %v, but must be at least 0 and less than 1", l.Skew)
 	}
 
 	errs := make([]error, len(l.Targets))

@@ -31,7 +31,7 @@ const (
 )
 
 // ErrClosing accompanies the last response before a server closes its connection gracefully.
-var ErrClosing = errors.New("the server closes the connection after this answer")
+var ErrClosing = errors.New("the server closes the connection after this response")
 
 // Protocol is a wire protocol in which each request has one response.
 type Protocol interface {

@@ -138,7 +138,7 @@ func (d directory) Lock(context.Context) (Writer, error) {
 	}
 
 	if err := d.root.RemoveAll(partialDir); err != nil && d.notify != nil {
-		d.notify(fmt.Sprintf("an unfinished file still takes space in %s: %v", d, err))
+		d.notify(fmt.Sprintf("cannot delete an unfinished file in %s: %v", d, err))
 	}
 	return &directoryWriter{root: d.root, lock: lock}, nil
 }

@@ -166,7 +166,7 @@ func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	return d, nil
 }
 
-var errCannotResume = errors.New("the response broke off, and the server cannot resume it")
+var errCannotResume = errors.New("the response was interrupted, and the server cannot resume it")
 
 // download reads an object. If the response is interrupted, it resumes with a range request.
 type download struct {

@@ -73,7 +73,7 @@ func (b *bucket) Lock(ctx context.Context) (Writer, error) {
 	go w.keepRenewing(background)
 
 	if err := w.abortAbandonedUploads(ctx); err != nil {
-		b.notify(fmt.Sprintf("an unfinished upload still takes space in %s: %v", b, explain(err)))
+		b.notify(fmt.Sprintf("cannot delete an unfinished upload in %s: %v", b, explain(err)))
 	}
 	return w, nil
 }
@@ -98,7 +98,7 @@ func (b *bucket) awaitUnlocked(ctx context.Context) error {
 		return err
 	}
 
-	b.notify(fmt.Sprintf("%s is locked: waiting up to %v to see whether that backup still runs", b, abandonedAfter))
+	b.notify(fmt.Sprintf("%s is locked: waiting up to %v to see whether the backup that locked it is still running", b, abandonedAfter))
 	deadline := time.Now().Add(abandonedAfter)
 	for len(locks) > 0 && time.Now().Before(deadline) {
 		if !notify.Sleep(ctx, watchInterval) {

@@ -104,7 +104,7 @@ func (deniedError) Unwrap() error { return fs.ErrPermission }
 // proxies may echo the request's credentials.
 func explain(err error) error {
 	if refusal, ok := errors.AsType[credentials.ErrorResponse](err); ok {
-		return fmt.Errorf("STS answers %s: check AWS_ROLE_ARN and the role's trust policy", excerpt.Of(refusal.STSError.Code))
+		return fmt.Errorf("STS returned %s: check AWS_ROLE_ARN and the role's trust policy", excerpt.Of(refusal.STSError.Code))
 	}
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return fmt.Errorf("%v: for a private CA, set AWS_CA_BUNDLE", err)
@@ -119,9 +119,9 @@ func explain(err error) error {
 	case response.Code == minio.NoSuchKey:
 		return fs.ErrNotExist
 	case response.Code == "AccessDenied", response.Code == "InvalidObjectState":
-		return deniedError{fmt.Errorf("S3 answers %s: %s", response.Code, remedies[response.Code])}
+		return deniedError{fmt.Errorf("S3 returned %s: %s", response.Code, remedies[response.Code])}
 	case remedies[response.Code] != "":
-		return fmt.Errorf("S3 answers %s: %s", response.Code, remedies[response.Code])
+		return fmt.Errorf("S3 returned %s: %s", response.Code, remedies[response.Code])
 	}
-	return fmt.Errorf("S3 answers %s", excerpt.Of(response.Code))
+	return fmt.Errorf("S3 returned %s", excerpt.Of(response.Code))
 }

@@ -44,7 +44,7 @@ func (w *Writer) warnIfCleanupFailed(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, objstore.ErrLockLost) {
 		return err
 	}
-	w.warn(fmt.Errorf("an object that no point needs stays until it can be deleted: %w", err))
+	w.warn(fmt.Errorf("cannot delete an object that no restore point needs: %w", err))
 	return nil
 }
 

@@ -67,7 +67,7 @@ func TestBackupsContinueWhenStoreRejectsDeletes(t *testing.T) {
 	w.growInPieces()
 	w.grow("iF")
 
-	expectError(t, warning, "stays until it can be deleted")
+	expectError(t, warning, "cannot delete an object that no restore point needs")
 	w.expectWhole()
 }
 

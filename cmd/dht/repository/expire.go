@@ -15,7 +15,7 @@ const maxCountedGap = time.Hour
 
 // ErrUnverified means that Expire deleted nothing, because a retained chain is still being verified. Call Expire again
 // later.
-var ErrUnverified = errors.New("no chain that stays has been read back yet")
+var ErrUnverified = errors.New("none of the backup chains to keep has been verified yet")
 
 // Expire deletes each chain whose points are all older than the retention period (keep), measured from the latest
 // point. It returns the number of points deleted. It keeps pinned chains and the chains of other clusters, and deletes
@@ -110,7 +110,7 @@ func (w *Writer) ensureIntactChainRemains(ctx context.Context, kept []chain, new
 	v := w.verifyResultOf(newest)
 	switch {
 	case v.damage != nil:
-		return fmt.Errorf("%w; the older chains stay until there is a new one, as with --full", v.damage)
+		return fmt.Errorf("%w; older backup chains are kept until the next full backup, which --full forces", v.damage)
 	case v.verifiedPoints > 0:
 		return nil
 	case v.isDenied() && hasSpare: // without read access, trust the sizes, or the store would fill up

@@ -31,7 +31,7 @@ func TestExpireKeepsLastIntactChain(t *testing.T) {
 	old := w.grow("f")
 	w.flip(w.grow("F").ID + dataExt)
 	_, err := w.writer.Expire(t.Context(), time.Second, nil)
-	expectError(t, err, "the older chains stay")
+	expectError(t, err, "older backup chains are kept")
 	w.expectRestores(old.Point, "")
 	w.grow("f")
 	w.expectExpires(time.Second, 2)
@@ -114,7 +114,7 @@ func TestRetentionKeepsVerifiedBackupWhenNewestBackupIsCorrupt(t *testing.T) {
 
 	_, err := w.writer.Expire(t.Context(), time.Second, nil)
 
-	expectError(t, err, "the older chains stay")
+	expectError(t, err, "older backup chains are kept")
 	w.expectRestores(verified.Point, "")
 }
 
@@ -126,7 +126,7 @@ func TestExpireKeepsOldChainWhenNewerChainsAreCorrupt(t *testing.T) {
 
 	_, err := w.writer.Expire(t.Context(), time.Minute, nil)
 
-	expectError(t, err, "the older chains stay")
+	expectError(t, err, "older backup chains are kept")
 	w.expectRestores(old.Point, "")
 }
 
@@ -137,7 +137,7 @@ func TestRetentionDetectsNewCorruptionInOnlyBackupItWouldKeep(t *testing.T) {
 
 	_, err := w.writer.Expire(t.Context(), time.Minute, nil)
 
-	expectError(t, err, "the older chains stay")
+	expectError(t, err, "older backup chains are kept")
 }
 
 func TestRetentionReverifiesLastBackupBeforeEachDeletion(t *testing.T) {

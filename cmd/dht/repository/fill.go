@@ -15,8 +15,8 @@ import (
 var ErrNeedsPieces = errors.New("the full backup has to be made in pieces")
 
 var (
-	errUnusablePieces = errors.New("the pieces so far are of no use")
-	errNoIncrements   = errors.New("the cluster cannot make increments now")
+	errUnusablePieces = errors.New("the saved pieces of the full backup cannot be used")
+	errNoIncrements   = errors.New("the cluster cannot make incremental backups now")
 )
 
 // Fill writes a large full backup in pieces, until they cover all partitions. The next Add turns the pieces into a full

@@ -22,8 +22,9 @@ func (p *plan) checkLabel(cut *client.Cut) error {
 	if p.Full || former == "" || lossBetween(p.latest, cut) == "" {
 		return nil
 	}
-	return fmt.Errorf("%w: this may be a drill: its cluster label is %q instead of %q, and it does not continue the latest point. "+
-		"Give it a repository of its own. Only if it replaces that deployment, add --full",
+	return fmt.Errorf("%w: this cluster may be a copy made for a drill: its cluster label is %q instead of %q, "+
+		"and its history does not continue from the latest restore point. Give it a separate repository. "+
+		"Only if it replaces the original deployment, add --full",
 		ErrMismatch, excerpt.Of(cut.Label), excerpt.Of(former))
 }
 

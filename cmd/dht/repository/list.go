@@ -80,6 +80,6 @@ func Find(points []Point, at time.Time) (Point, error) {
 			return p, nil
 		}
 	}
-	return Point{}, fmt.Errorf("there is no restore point at or before %s: the first is of %s",
+	return Point{}, fmt.Errorf("there is no restore point at or before %s: the earliest is from %s",
 		at.UTC().Format(TimeFormat), byTime[0].Time.Format(TimeFormat))
 }

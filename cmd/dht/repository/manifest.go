@@ -95,7 +95,7 @@ func readManifest(ctx context.Context, store objstore.Store, p Point) (*manifest
 		return nil, fmt.Errorf("%s has format %d, and this release reads up to %d: use a newer release", name, m.Format, piecesFormat)
 	}
 	if err != nil || !m.describes(p) {
-		return nil, damaged(name, "it is not a manifest of this point")
+		return nil, damaged(name, "it is not the manifest of this restore point")
 	}
 	return m, nil
 }
@@ -176,7 +176,7 @@ func (all manifests) parent(m *manifest) (*manifest, error) {
 	}
 
 	if parent.Cluster != m.Cluster || parent.Partitions != m.Partitions || !bytes.Equal(parent.Prefix, m.Prefix) {
-		return nil, damaged(m.ID+manifestExt, "it is of other keys than the point before it")
+		return nil, damaged(m.ID+manifestExt, "its cluster, partition count or prefix differs from the previous restore point's")
 	}
 	if m.followsPieces() && !parent.completesPieces() {
 		return nil, lacksPartitions(m)
@@ -185,5 +185,5 @@ func (all manifests) parent(m *manifest) (*manifest, error) {
 }
 
 func lacksPartitions(m *manifest) error {
-	return damaged(m.ID+manifestExt, "its pieces lack partitions")
+	return damaged(m.ID+manifestExt, "its pieces do not cover all partitions")
 }

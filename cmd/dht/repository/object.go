@@ -22,7 +22,7 @@ func (e corruptionError) Error() string { return e.object + " " + e.problem }
 
 func missing(object string) error { return corruptionError{object, "is missing"} }
 
-func damaged(object, why string) error { return corruptionError{object, "is damaged: " + why} }
+func damaged(object, why string) error { return corruptionError{object, "is corrupt: " + why} }
 
 func isCorruption(err error) bool {
 	_, ok := errors.AsType[corruptionError](err)
@@ -92,7 +92,7 @@ func (r dataReader) read(m *manifest, parse func(io.Reader) error) error {
 	case errors.Is(err, backupfile.ErrDamaged):
 		return damaged(name, err.Error())
 	case err == nil && in.digest != m.Data:
-		return damaged(name, "its checksum is not that in its manifest")
+		return damaged(name, "its checksum does not match its manifest")
 	}
 	return err
 }

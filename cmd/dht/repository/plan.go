@@ -97,7 +97,7 @@ func (w *Writer) planFrom(ctx context.Context, prefix string, o AddOptions, only
 // newPlan finds the latest point, and checks that it has the same key prefix as this backup.
 func (w *Writer) newPlan(ctx context.Context, c *catalog, o AddOptions) (next *plan, err error) {
 	if c.lastChain == maxChainNumber {
-		return nil, fmt.Errorf("no chain can follow %s: give another directory", chainName(c.lastChain))
+		return nil, fmt.Errorf("%s has the highest possible chain number: use a new repository", chainName(c.lastChain))
 	}
 
 	next = &plan{AddOptions: o, nextChain: c.lastChain + 1, pieces: c.pieces}
@@ -111,7 +111,7 @@ func (w *Writer) newPlan(ctx context.Context, c *catalog, o AddOptions) (next *p
 		return nil, err
 	}
 	if next.latest != nil && string(next.latest.Prefix) != o.Prefix {
-		return nil, fmt.Errorf("%w: the repository holds %s, and this backup is of %s: give it a repository of its own",
+		return nil, fmt.Errorf("%w: the repository holds %s, but this backup covers %s: use a separate repository",
 			ErrMismatch, describePrefix(string(next.latest.Prefix)), describePrefix(o.Prefix))
 	}
 	return next, nil

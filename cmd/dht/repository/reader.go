@@ -135,7 +135,7 @@ func (r *Reader) loadBase(data dataReader, b *base) (err error) {
 		case r.baseOf[p] != b:
 			return r.runs.add(line, snapshot)
 		case snapshot.IsChanges():
-			return damaged(b.ID+dataExt, "it has changes of a partition that no earlier piece has")
+			return damaged(b.ID+dataExt, "it has changes to a partition that is in no earlier piece")
 		case copyErr == nil:
 			copyErr = r.copyLine(line, snapshot)
 		}

@@ -141,7 +141,7 @@ func TestEveryBackupCanBeSelectedByTimeAfterClockStepsBack(t *testing.T) {
 		}
 	}
 	_, err := Find(points, first.Time.Add(-1))
-	expectError(t, err, "the first is of 2026-12-26T14:01:00.000Z")
+	expectError(t, err, "the earliest is from 2026-12-26T14:01:00.000Z")
 }
 
 // Release 0.9.0 wrote testdata/format-1 from a real node. Its empty files simulate the leftovers of a killed run. Never

@@ -78,7 +78,7 @@ func explainTempError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("cannot keep the increments while they are merged: %w; set TMPDIR to a directory with more space", err)
+	return fmt.Errorf("cannot use a temporary file to merge the incremental backups: %w; set TMPDIR to a directory with more space", err)
 }
 
 // add appends the next line of a point's data.

@@ -174,7 +174,7 @@ func TestRepositoryBelongsToOneClusterAndPrefix(t *testing.T) {
 	w := newWorld(t)
 	w.flip(w.grow("fi").ID + manifestExt) // the one before it tells, too
 	_, err := w.add(AddOptions{Prefix: "users/", Full: true})
-	expectError(t, err, `holds all keys, and this backup is of the keys with the prefix "users/"`)
+	expectError(t, err, `holds all keys, but this backup covers the keys with the prefix "users/"`)
 	w.cut.Cluster = "two"
 	_, err = w.add(AddOptions{})
 	expectError(t, err, "add --full")

@@ -62,7 +62,7 @@ func (f *serveFlags) groups() []cli.FlagGroup {
 	data.StringVar(&c.DataDir, "data-dir", "", "`DIR` data directory; without it, data is kept in memory only")
 	c.DiskReserve = node.DefaultDiskReserve
 	data.Var((*cli.SizeFlag)(&c.DiskReserve), "disk-reserve", "`SIZE` reject new values if less space is free")
-	data.Var((*cli.SizeFlag)(&c.RepairReserve), "repair-reserve", "`SIZE` free space above --disk-reserve that re-replication must not use")
+	data.Var((*cli.SizeFlag)(&c.RepairReserve), "repair-reserve", "`SIZE` free space above --disk-reserve that only urgent repair may use")
 	data.Var((*cli.SizeFlag)(&c.CacheSize), "cache-size", "`SIZE` size of the block cache (default: depends on available memory)")
 	data.Var(rateFlag{(*cli.SizeFlag)(&c.BackgroundRate)}, "background-rate", "`SIZE` limit for transfers, backups and restores, in bytes per second")
 
@@ -134,8 +134,8 @@ func warnEmptyAuthVariables(p *cli.Program, cfg node.Config) {
 // but be unreachable from outside. Our image sets the environment variable "container".
 func warnLocalhostInContainer(p *cli.Program, cfg node.Config) {
 	if _, inContainer := p.LookupEnv("container"); inContainer && cfg.Host == node.DefaultHost {
-		cfg.Logger.Warn("this node listens only on its container's localhost, so no published port leads to it: set DHT_HOST=0.0.0.0 " +
-			"and DHT_ADVERTISE=HOST:PORT, with a secret and tokens, or for a trial DHT_INSECURE=true")
+		cfg.Logger.Warn("this node listens only on its container's localhost, so it cannot be reached through a published port: " +
+			"set DHT_HOST=0.0.0.0 and DHT_ADVERTISE=HOST:PORT, with a secret and tokens, or for a trial DHT_INSECURE=true")
 	}
 }
 

@@ -131,13 +131,13 @@ func (b *bench) validate(flags *pflag.FlagSet) error {
 	case b.keys < 1 || b.keys > maxBenchKeys:
 		problem = fmt.Sprintf("--keys %d: give 1 to %d", b.keys, maxBenchKeys)
 	case !(b.zipf >= 0 && b.zipf < 1):
-		problem = fmt.Sprintf("--zipf %v: give 0, or more and less than 1", b.zipf)
+		problem = fmt.Sprintf("--zipf %v: give at least 0 and less than 1", b.zipf)
 	case b.node.Timeout == 0:
 		problem = "--timeout 0s: a request without a response would never be counted; give a duration"
 	case b.remove != "" && !benchPrefix.MatchString(b.remove):
-		problem = fmt.Sprintf("--remove %q: give the prefix as dht bench named it, such as bench-0123456789ab", b.remove)
+		problem = fmt.Sprintf("--remove %q: give the prefix that dht bench printed, such as bench-0123456789ab", b.remove)
 	case b.remove != "" && !flags.Changed("keys"):
-		problem = "--remove: say with --keys how many there were"
+		problem = "--remove needs --keys, with the number of keys in that run"
 	}
 
 	if problem != "" {
@@ -188,7 +188,7 @@ func (b *bench) checkNodes(ctx context.Context) error {
 		err := b.client.At(address).Ready(nodeCtx)
 		cancel()
 		if cli.IsBadTLS(err) || isMisdirected(err) {
-			return fmt.Errorf("--all-nodes connects to %s, as the cluster calls that node: %w. Or leave the flag out, and name the nodes in --addr",
+			return fmt.Errorf("--all-nodes cannot use the advertised address %s: %w. Alternatively, omit --all-nodes, and list the nodes in --addr",
 				address, err)
 		}
 	}
@@ -218,9 +218,9 @@ func (b *bench) addNamedNodes(ctx context.Context) {
 		case err != nil:
 			b.noticef("%s gets no load: %s", address, cli.DescribeError(err, false))
 		case strings.Contains(address, "/"):
-			b.noticef("%s gets no load: it has the path of a proxy", address)
+			b.noticef("%s gets no load: addresses with a proxy path are not supported", address)
 		case ring.Cluster != b.ring.Cluster:
-			b.noticef("%s gets no load: it is in another cluster than %s", address, b.client.Address())
+			b.noticef("%s gets no load: it is in a different cluster from %s", address, b.client.Address())
 		default:
 			b.addresses = append(b.addresses, address)
 		}
@@ -236,7 +236,7 @@ func (b *bench) run(ctx context.Context) error {
 	}
 
 	if ctx.Err() != nil {
-		b.noticef("removing the keys; Ctrl-C leaves them")
+		b.noticef("removing the keys; press Ctrl-C to skip this")
 	}
 	// Clean up even after an interrupt.
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
@@ -244,7 +244,7 @@ func (b *bench) run(ctx context.Context) error {
 	if removeErr := b.removeKeys(cleanupCtx); removeErr != nil {
 		err = errors.Join(err, fmt.Errorf("remove the keys: %w; to try again: %s", removeErr, b.cleanupCommand()))
 	} else if result != nil && result.Failed[loadgen.NoResponse]+result.Failed[http.StatusGatewayTimeout] > 0 {
-		b.noticef("a PUT of unknown outcome may still arrive and leave a key: %s", b.cleanupCommand())
+		b.noticef("a PUT of unknown outcome may still arrive and leave a key behind; to remove it: %s", b.cleanupCommand())
 	}
 	return err
 }
@@ -375,7 +375,7 @@ func (b *bench) print(r *loadgen.Result) {
 	}
 	fmt.Fprintln(out)
 	if r.Err != nil {
-		b.noticef("the last connection that broke: %v", r.Err)
+		b.noticef("the last connection error: %v", r.Err)
 	}
 }
 

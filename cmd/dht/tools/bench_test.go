@@ -135,7 +135,7 @@ func TestBenchSendsRequestsToEveryGivenAddressInSameCluster(t *testing.T) {
 	if got.Status != cli.ExitOK || requests[0].Load() == 0 || requests[1].Load() == 0 || requests[2].Load() > 0 {
 		t.Errorf("got %+v, and %d, %d and %d PUTs", got, requests[0].Load(), requests[1].Load(), requests[2].Load())
 	}
-	if !strings.Contains(got.Stderr, addresses[2]+" gets no load: it is in another cluster") {
+	if !strings.Contains(got.Stderr, addresses[2]+" gets no load: it is in a different cluster") {
 		t.Errorf("it printed %q", got.Stderr)
 	}
 }

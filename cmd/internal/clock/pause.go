@@ -109,7 +109,8 @@ func (w *PauseWatch) observeLocked() {
 	if w.paused >= longPause && !w.hasBacklog {
 		w.hasBacklog = true
 		w.generation.Add(1)
-		w.log.Warn("this node was paused, or a clock was set ahead: it refuses requests with an idempotency key that may have waited meanwhile",
+		w.log.Warn("this node was paused, or a clock jumped ahead: rejecting requests with an idempotency key that may have been "+
+			"queued during the pause",
 			"gap", gap.Round(time.Second))
 	}
 }

@@ -49,7 +49,7 @@ func (c *Client) roundTrip(ctx context.Context, address string, req Request) (re
 
 // ErrNoInfo is returned by Client.Info for a node that is not ready to describe itself. The Info then has only the
 // cluster, and the addresses of its peers.
-var ErrNoInfo = errors.New("is not ready to answer")
+var ErrNoInfo = errors.New("is not ready to respond")
 
 // Info sends req to the node at address as a GetInfo request.
 func (c *Client) Info(ctx context.Context, address string, req Request) (*Info, error) {
@@ -103,9 +103,9 @@ func (c *Client) CheckReachable(ctx context.Context, other partition.NodeID, add
 	switch {
 	case err != nil:
 		c.Log.Info("a node cannot be reached at its advertised address", "node", other, "address", address, "error", err)
-		return "no node answers there"
+		return "no node responds there"
 	case remote.Node != other:
-		return "another node answers there"
+		return "another node responds there"
 	}
 	return ""
 }

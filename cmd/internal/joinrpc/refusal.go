@@ -36,21 +36,22 @@ func ExplainRefusal(err error) string {
 	switch refusalStatus(err) {
 	case http.StatusUnauthorized:
 		return "wrong cluster secret, or a certificate that has expired or is from another CA: start both nodes with the same secret, " +
-			"or with valid certificates from the same CA; while a cluster gets its first secret, start those that have it with --plain-nodes"
+			"or with valid certificates from the same CA; if you are adding a cluster's first secret, " +
+			"start the nodes that have the secret with --plain-nodes"
 	case http.StatusForbidden:
-		return "it has another --cluster-label, so it belongs to another deployment: if either node runs on a copy, " +
-			"keep the labels different, and start copies of most nodes with a --join list of their own; " +
-			"otherwise check this node's --join and --cluster-label"
+		return "it has another --cluster-label, so it belongs to another deployment: check this node's --join and --cluster-label; " +
+			"if either node runs on a copied data directory, keep the labels different, " +
+			"and start copies of a majority of the voters with their own --join list"
 	case http.StatusUpgradeRequired:
-		return "another version of the protocol between nodes, or an HTTP proxy stands in between: run the same release on both, " +
+		return "the nodes use different protocol versions, or an HTTP proxy is between them: run the same release on both, " +
 			"and let nodes reach each other directly"
 	case http.StatusLocked:
-		return "the cluster works with another process that has this node's data, so one of the two runs on a copy: " +
+		return "two processes run on copies of this node's data directory, and the cluster is using the other process; " +
 			"to replace that process, stop it and restart this one; to run a copy of a whole cluster, give it another --cluster-label; " +
-			"to make the copy a node of its own, keep its data directory, and start it with a new one and another --name"
+			"to add the copy as a new node, keep its data directory, and start it with an empty directory and another --name"
 	case http.StatusConflict:
-		return "another process runs with a copy of this node's data directory, and the cluster works with that one: stop one of the two; " +
-			"to make the copy a node of its own, keep its data directory, and start it with a new one and another --name"
+		return "another process runs with a copy of this node's data directory, and the cluster is using that process: " +
+			"stop one of the two; to add the copy as a new node, keep its data directory, and start it with an empty directory and another --name"
 	}
 	return ""
 }

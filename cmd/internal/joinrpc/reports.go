@@ -111,7 +111,7 @@ func (c *Client) queryOverBulkLane(ctx context.Context, id partition.NodeID, req
 	}
 
 	if err != nil {
-		c.Log.Debug("a peer does not report its status", "peer", id, "error", err)
+		c.Log.Debug("cannot get a peer's status", "peer", id, "error", err)
 	}
 	return resp.Info
 }

@@ -49,12 +49,12 @@ func OpenDisk(store *storage.Store, dir string, reserve int, memory Memory, log 
 	d := &Disk{store: store, reserve: int64(reserve), location: dir, memory: memory, log: log}
 	if store.InMemory() {
 		d.reserve = math.MaxInt64 // use the largest reserve, because --disk-reserve applies only to disks
-		d.location = "the memory for records"
+		d.location = "the in-memory store"
 	}
 
 	_, err := d.update()
 	if s := d.Space(); s != nil && !store.InMemory() && d.reserve > int64(s.Reserve) {
-		log.Info("the reserve is never more than an eighth of the disk", "reserve", s.Reserve, "wanted", d.reserve)
+		log.Info("--disk-reserve is capped at an eighth of the disk", "reserve", s.Reserve, "wanted", d.reserve)
 	}
 	return d, err
 }
@@ -145,10 +145,10 @@ func (d *Disk) Monitor(ctx context.Context, setFull func(bool)) {
 		switch s := d.Space(); {
 		case !changed:
 		case s.ReadOnly:
-			d.log.Error("nearly full: this node takes no new values until there is more space",
+			d.log.Error("storage is nearly full: this node accepts no new values until there is more space",
 				"where", d.location, "free", s.Free, "reserve", s.Reserve)
 		default:
-			d.log.Info("there is space again", "where", d.location, "free", s.Free)
+			d.log.Info("this node has enough space again, and accepts new values", "where", d.location, "free", s.Free)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool)
 			next = time.Now().Add(min(reclaimBackoff*time.Since(start), maxReclaimBackoff))
 		}
 		if err != nil && ctx.Err() == nil && !failing {
-			d.log.Warn("the space of deleted data is not reclaimed yet: retrying", "error", err)
+			d.log.Warn("cannot reclaim the space of deleted data: retrying", "error", err)
 		}
 		failing = err != nil
 
@@ -193,10 +193,11 @@ func (d *Disk) Err() error {
 	if s == nil || !s.ReadOnly {
 		return nil
 	}
-	remedy := fmt.Sprintf("make space, or start it with a --disk-reserve below %d MiB", s.Reserve>>20)
+	remedy := fmt.Sprintf("free some space, or restart the node with a --disk-reserve below %d MiB", s.Reserve>>20)
 	if d.store.InMemory() {
-		remedy = "delete keys, or start it with a higher memory limit, of which half is for records (GOMEMLIMIT, or the limit of its container)"
+		remedy = "delete keys, or start the node with a higher memory limit (GOMEMLIMIT or the container's limit), " +
+			"half of which is available for data"
 	}
-	return fmt.Errorf("%w: this node takes no new values until %d MiB are free in %s, and now there are %d; %s",
+	return fmt.Errorf("%w: this node accepts no new values until %d MiB are free in %s (%d MiB are free now); %s",
 		partition.ErrUnavailable, (resumeThreshold(s)+1<<20-1)>>20, d.location, s.Free>>20, remedy)
 }

@@ -116,8 +116,8 @@ func (m Memory) ForStore(o storage.Options, cache int) storage.Options {
 	o.OpenFiles = openSSTableLimit(openFileLimit())
 
 	if o.CacheBytes > m.limit/3 {
-		o.Logger.Warn("the block cache takes more than a third of the memory limit, so the process may exceed it, or spend "+
-			"its time collecting garbage: give a smaller --cache-size", "cache", cache, "limit", m.limit)
+		o.Logger.Warn("the block cache takes more than a third of the memory limit, so the process may exceed the limit, "+
+			"or spend its time collecting garbage: give a smaller --cache-size", "cache", cache, "limit", m.limit)
 	}
 	return o
 }
@@ -179,7 +179,7 @@ func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
 	limits.Requests = min(limits.Requests, max(limits.Connections/2, minRequests))
 
 	if limits.Connections < wanted {
-		log.Warn("few clients can connect: raise the limit of open files (ulimit -n)",
+		log.Warn("the open file limit allows only a few client connections: raise it (ulimit -n)",
 			"clients", limits.Connections, "files", openFileLimit())
 	}
 	return limits

@@ -15,17 +15,17 @@ func WithRemedy(err error) error {
 		return err
 	}
 
-	const localDisk = "keep the data on a local disk, since this file system cannot lock, map or sync files as a database needs it"
+	const localDisk = "keep the data on a local disk, since this file system cannot lock, map or sync files as the store requires"
 	remedies := []struct {
 		number syscall.Errno
 		remedy string
 	}{
-		{syscall.ENOSPC, "make space on the disk, or, if df shows some, remove files: df -i shows the free inodes"},
+		{syscall.ENOSPC, "free some disk space or inodes (see df and df -i)"},
 		{syscall.EDQUOT, "the user's disk quota is used up: raise the quota, or remove files of that user"},
 		{syscall.EFBIG, "raise the limit on the size of files (ulimit -f)"},
 		{syscall.EMFILE, "raise the limit on open files (ulimit -n)"},
 		{syscall.ENFILE, "the whole machine has too many open files: raise fs.file-max"},
-		{syscall.EROFS, "mount the disk writable; if it was, the system found an error on it: see its log"},
+		{syscall.EROFS, "mount the disk writable (if it became read-only by itself, check the system log for disk errors)"},
 		{syscall.EACCES, "let the user that runs dht read and write the directory and all files in it"},
 		{syscall.EPERM, "let the user that runs dht read and write the directory and all files in it"},
 		// These come from shared folders of virtual machines, and from some network file systems.
@@ -37,7 +37,7 @@ func WithRemedy(err error) error {
 
 	for _, r := range remedies {
 		if errors.Is(err, r.number) {
-			return fmt.Errorf("%w: the data is not damaged; %s, and start the node again", err, r.remedy)
+			return fmt.Errorf("%w: the data is not corrupt; %s, and start the node again", err, r.remedy)
 		}
 	}
 	return err

@@ -11,7 +11,7 @@ import (
 func TestErrorAdvisesLocalDiskWhenFileSystemIsUnsuitable(t *testing.T) {
 	for _, number := range []syscall.Errno{syscall.EINVAL, syscall.ENODEV, syscall.ENOLCK, syscall.ENOTSUP} {
 		err := WithRemedy(fmt.Errorf("raft store: %w", number))
-		if !strings.Contains(err.Error(), "the data is not damaged; keep the data on a local disk") {
+		if !strings.Contains(err.Error(), "the data is not corrupt; keep the data on a local disk") {
 			t.Errorf("%v", err)
 		}
 	}

@@ -29,7 +29,7 @@ func (mb *Member) stopWhenFenced() {
 	select {
 	case <-mb.hostOpened: // Start may still be opening the replicas
 		if err := mb.Host().Close(); err != nil {
-			mb.Log.Warn("stop the replicas", "error", err)
+			mb.Log.Warn("cannot stop the replicas", "error", err)
 		}
 	case <-mb.ctx.Done():
 	}

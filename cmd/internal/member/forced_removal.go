@@ -16,7 +16,7 @@ const (
 		"its data is kept: dht leave --addr THIS_NODE makes it standalone; " + startEmptyAdvice
 	recoveredText = "this node's cluster was recovered without it, under a new ID, while it was away; its data is kept: " +
 		"dht raft recover --addr THIS_NODE makes it standalone; then join it to a survivor; " + startEmptyAdvice
-	startEmptyAdvice = "to start it empty instead, move its data directory aside and keep it, because it may have writes that no other node has"
+	startEmptyAdvice = "to start the node empty instead, move its data directory aside and keep it, because it may have writes that no other node has"
 )
 
 // These errors, and ErrFenced, say why a membership has ended.
@@ -43,11 +43,11 @@ func (mb *Member) watchRemoval() {
 	// Stop entirely. Otherwise several returning nodes of the old cluster could elect a leader and serve too.
 	if h := mb.Host(); h != nil {
 		if err := h.Close(); err != nil {
-			mb.Log.Warn("stop the replicas", "error", err)
+			mb.Log.Warn("cannot stop the replicas", "error", err)
 		}
 	}
 	if err := mb.Raft.Close(); err != nil {
-		mb.Log.Warn("stop Raft", "error", err)
+		mb.Log.Warn("cannot stop Raft", "error", err)
 	}
 }
 

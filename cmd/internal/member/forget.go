@@ -76,7 +76,7 @@ func (mb *Member) waitUntilDown(ctx context.Context, name string) (partition.Pee
 	case err != nil:
 		return p, err
 	case p.ID == mb.Record.Node, mb.isPeerRunning(ctx, p):
-		return p, fmt.Errorf("%w: %s is up, so it can leave by itself: dht leave --addr %s",
+		return p, fmt.Errorf("%w: %s is up, and only a dead node can be forgotten. To decommission it, run: dht leave --addr %s",
 			admin.ErrConflict, p.Name, shell.Quote(p.Address))
 	}
 
@@ -91,7 +91,7 @@ func (mb *Member) waitUntilDown(ctx context.Context, name string) (partition.Pee
 	case errors.Is(waitErr, partition.ErrNodesMissing):
 		err = fmt.Errorf("%w: %w", partition.ErrUnavailable, waitErr)
 	case waitErr != nil:
-		err = fmt.Errorf("%w: %s does not answer, but the cluster has not noticed yet: try again", partition.ErrUnavailable, p.Name)
+		err = fmt.Errorf("%w: %s does not respond, but is not marked as down yet: try again", partition.ErrUnavailable, p.Name)
 	}
 	return p, err
 }
@@ -127,7 +127,7 @@ func findPeerToForget(m *partition.Map, name string) (partition.Peer, error) {
 	case len(down) == 1:
 		return down[0], nil
 	case len(down) > 1:
-		return partition.Peer{}, fmt.Errorf("%w: %d peers named %s are down: give the id of one, %v or %v",
+		return partition.Peer{}, fmt.Errorf("%w: %d peers named %s are down: give the ID of the one to forget, %v or %v",
 			admin.ErrConflict, len(down), name, down[0].ID, down[1].ID)
 	case len(present) > 0:
 		return present[0], nil
@@ -141,8 +141,9 @@ func forgetError(err error, p partition.Peer, m *partition.Map) error {
 	switch {
 	case errors.Is(err, fsm.ErrLastCopy):
 		only := m.OnlyCopyOn(p.ID)
-		return fmt.Errorf("%w: %s alone has the latest writes of %d of %d partitions (%s): start it again, or give them up "+
-			"for good with --lose-data; each partition then continues from an older replica, or empty if there is none",
+		return fmt.Errorf("%w: %s alone has the latest writes of %d of %d partitions (%s): start that node again, "+
+			"or give up those writes permanently with --lose-data; each partition then continues from an older replica, "+
+			"or restarts empty if there is none",
 			admin.ErrConflict, p.Name, len(only), len(m.Table), english.List(only, func(id partition.ID) string { return fmt.Sprint(id) }))
 	case errors.As(err, &refusal):
 		return fmt.Errorf("%w: %s cannot be forgotten now: %w", admin.ErrConflict, p.Name, err)

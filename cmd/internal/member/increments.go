@@ -45,9 +45,9 @@ func (mb *Member) OpenIncrement(ctx context.Context, since string) (txn.Incremen
 	switch {
 	case since == "":
 	case !ok:
-		increment.WhyFull = "the earlier position is damaged, or from a newer release"
+		increment.WhyFull = "the earlier backup's position is corrupt, or from a newer release"
 	case earlier.Cluster != position.Cluster || len(earlier.Last) != len(position.Last):
-		increment.WhyFull = "the earlier backup is of another cluster"
+		increment.WhyFull = "the earlier backup is from another cluster"
 	case earlier.Mark == 0:
 		increment.WhyFull = "the earlier backup was made without a Raft quorum"
 	case !mb.hasMark(earlier.Mark) && !failpoint.On(failpoint.TrustPositions):
@@ -65,7 +65,7 @@ func (mb *Member) explainMissingMark(earlier txn.CutPosition) string {
 	if len(marks) > 0 && marks[0].Version < earlier.BegunAt() {
 		return txn.WhyRolledBack
 	}
-	return "the cluster has forgotten the earlier backup, or was rolled back to before it"
+	return "the cluster no longer has a record of the earlier backup, or was rolled back to before it"
 }
 
 // markFor returns the ID of a backup mark applied at ring version begunAt or later, or 0 if there is none. It first
@@ -77,7 +77,7 @@ func (mb *Member) markFor(ctx context.Context, begunAt partition.Version) uint64
 		defer cancel()
 		now := partition.Stamp(mb.cfg.Host.TrustedWallClock().UnixMicro())
 		if err := mb.Raft.AddBackupMark(ctx, rand.Uint64()|1, now); err != nil {
-			mb.Log.Warn("cannot record a backup in Raft: the next one may be full", "error", err)
+			mb.Log.Warn("cannot record a backup in Raft: the next backup may have to be a full backup", "error", err)
 		}
 		mark, _ = mb.newestMark()
 	}

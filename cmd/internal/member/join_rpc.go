@@ -26,7 +26,7 @@ func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte
 		if req.Peer != nil {
 			subject = req.Peer.Name + " at " + req.Peer.Address
 		}
-		h.Log.Info("membership request of a node", "request", req.Kind, "about", subject, "from", transport.CallerAddress(ctx),
+		h.Log.Info("membership request from a node", "request", req.Kind, "about", subject, "from", transport.CallerAddress(ctx),
 			"outcome", strings.TrimSuffix(string(resp.Result)+": "+resp.Text, ": "))
 	}
 

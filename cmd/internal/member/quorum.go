@@ -163,15 +163,15 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 
 	lateVoters := slices.DeleteFunc(slices.Clone(call.late), func(p partition.Peer) bool { return !slices.Contains(voters, p.ID) })
 	self := shell.Quote(q.self.Address)
-	moved := fmt.Sprintf("if they run at new addresses, name these: dht join --addr %s NAME:HOST:PORT", self)
+	moved := fmt.Sprintf("if their addresses have changed, give the new ones: dht join --addr %s NAME:HOST:PORT", self)
 	switch {
 	case call.superseded:
 		l.err = cutOffError(call.refusal)
 	case call.refusal != "":
 		l.err = fmt.Errorf("%w: %s; this node has no connection to %s; %s", partition.ErrNodesMissing, call.refusal, formatPeers(missing), moved)
 	case responding+len(lateVoters) > len(voters)/2:
-		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change; connections reach %s, but "+
-			"responses do not come in time: look for a CPU limit, swap, a frozen process or a bad network, there and here",
+		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change; this node can connect to %s, "+
+			"but requests time out: look for a CPU limit, swap, a frozen process or a bad network, on both sides",
 			partition.ErrNodesMissing, formatPeers(missing), formatPeers(lateVoters))
 	default:
 		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change: start them again with their data "+
@@ -186,10 +186,10 @@ func (q *Quorum) cutOffLoss(call rollCall) *quorumLoss {
 	l := &quorumLoss{rollCall: call, cutOff: true, since: time.Now().Add(-health.CutOffTimeout)}
 	detail := ""
 	if len(call.unreachable) > 0 {
-		detail = "; this node does not reach " + formatPeers(call.unreachable)
+		detail = "; this node cannot reach " + formatPeers(call.unreachable)
 	}
-	l.err = cutOffError(fmt.Sprintf("no Raft leader reaches this node at %s, although a quorum answers it: check the network between "+
-		"them, whether --host or --advertise is right, and whether dht status shows disks that hang%s", q.self.Address, detail))
+	l.err = cutOffError(fmt.Sprintf("no Raft leader reaches this node at %s, although this node can reach a quorum: check the network, "+
+		"check --host and --advertise, and look for hung disks in dht status%s", q.self.Address, detail))
 	return l
 }
 

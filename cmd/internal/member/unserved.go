@@ -17,7 +17,7 @@ import (
 const shutdownRequestTimeout = 5 * time.Second
 
 // errStopping is the error of a request that has exceeded shutdownRequestTimeout.
-var errStopping = errors.New("this node is stopping, and other nodes that the request needs do not answer")
+var errStopping = errors.New("this node is stopping, and other nodes that the request needs do not respond")
 
 // unservedErr implements host.Config.UnservedErr, and also fails long-running requests on a stopping node. When all
 // nodes stop together, Raft commits nothing more, so a write would wait forever for a replica whose node has exited.
@@ -44,7 +44,7 @@ func (q *Quorum) unservedErr(p partition.ID, elapsed time.Duration) error {
 	case l != nil || !isUnserved(m, nil, &m.Table[p], q.self.ID):
 		return nil
 	}
-	return fmt.Errorf("%w: %s", partition.ErrNodesMissing, describeSoleHolders(m, m.Table[p].InSync, "what was written there"))
+	return fmt.Errorf("%w: %s", partition.ErrNodesMissing, describeSoleHolders(m, m.Table[p].InSync, "this partition's latest writes"))
 }
 
 // isUnserved reports whether a partition is known to be unavailable, from the viewpoint of node self. With a Raft
@@ -95,9 +95,11 @@ func (q *Quorum) Problem() string {
 func describeSoleHolders(m *partition.Map, ids []partition.NodeID, data string) string {
 	holders := slices.DeleteFunc(slices.Clone(m.Peers), func(p partition.Peer) bool { return !slices.Contains(ids, p.ID) })
 	if len(holders) == 1 {
-		return fmt.Sprintf("only %s has %s, and does not answer: start it again; if it is gone for good and runs nowhere, give its latest writes up: dht forget --lose-data %s",
+		return fmt.Sprintf("only %s has %s, and it does not respond: start it again; "+
+			"if its data is permanently lost and it is not running anywhere, give up its latest writes: dht forget --lose-data %s",
 			formatPeers(holders), data, shell.Operand(holders[0].Name))
 	}
-	return fmt.Sprintf("only %s have %s, and do not answer: start them again; if they are gone for good and run nowhere, "+
-		"give their latest writes up by dht forget --lose-data NAME for each of them", formatPeers(holders), data)
+	return fmt.Sprintf("only %s have %s, and they do not respond: start them again; "+
+		"if their data is permanently lost and they are not running anywhere, "+
+		"give up their latest writes with dht forget --lose-data NAME for each node", formatPeers(holders), data)
 }

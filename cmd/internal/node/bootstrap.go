@@ -66,7 +66,7 @@ func (d *discovery) bootstrap(ctx context.Context) {
 		return d.node.onBootstrap()
 	})
 	if err != nil {
-		d.node.log.Debug("bootstrap a cluster", "error", err)
+		d.node.log.Debug("cannot bootstrap a cluster", "error", err)
 	}
 }
 
@@ -104,7 +104,7 @@ func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, co
 		return ""
 	}
 	if i < 0 {
-		return fmt.Sprintf("this node waits for the node at %s, which does not answer", d.node.cfg.Join[at].Address)
+		return fmt.Sprintf("this node waits for the node at %s, which does not respond", d.node.cfg.Join[at].Address)
 	}
 
 	info := results[seeds[i]].Info

@@ -23,7 +23,7 @@ func TestBootstrapWaitsForAllFoundersAndContacts(t *testing.T) {
 		want         string // a substring of the blocker; "" if none is expected
 	}{
 		{"all are there", "2", [][]string{{"a:1", "b:1"}}, ""},
-		{"one knows a cluster", "2", [][]string{{"a:1", "knows:1"}}, "that knows has or knows"},
+		{"one knows a cluster", "2", [][]string{{"a:1", "knows:1"}}, "that knows belongs to or knows of"},
 		{"one is not in --join", "2", [][]string{{"a:1"}}, "it has found 1"},
 		{"new nodes are cut off together", "2", [][]string{{"a:1", "b:1", "off:1"}}, "off:1"},
 		{"the only founder is cut off from later nodes", "a", [][]string{{"a:1", "off:1"}}, "off:1"},

@@ -65,7 +65,7 @@ func (f Founders) blocker(self string, contacts [][]string, results map[string]j
 			continue
 		}
 		if res.Info.KnowsCluster {
-			return fmt.Sprintf("this node waits for the cluster that %s has or knows (--bootstrap-expect)", res.Info.Name)
+			return fmt.Sprintf("this node waits for an existing cluster that %s belongs to or knows of (--bootstrap-expect)", res.Info.Name)
 		}
 		present[res.Info.Name] = true
 	}
@@ -75,13 +75,13 @@ func (f Founders) blocker(self string, contacts [][]string, results map[string]j
 	const waits = "this node waits for its cluster, or "
 	switch {
 	case len(missing) > 0:
-		return waits + "for these founders of a new one (--bootstrap-expect): " + strings.Join(missing, ", ")
+		return waits + "for these founders of a new cluster (--bootstrap-expect): " + strings.Join(missing, ", ")
 	case len(present) < f.Count:
-		return fmt.Sprintf(waits+"for the %d founders of a new one (--bootstrap-expect): it has found %d", f.Count, len(present))
+		return fmt.Sprintf(waits+"for the %d founders of a new cluster (--bootstrap-expect): it has found %d", f.Count, len(present))
 	case f.Names != nil && f.Names[0] != self:
 		return fmt.Sprintf(waits+"for %s to bootstrap one (--bootstrap-expect)", f.Names[0])
 	case len(unresponsive) > 0:
-		return waits + "for these addresses of --join to say that there is none (--bootstrap-expect): " + strings.Join(unresponsive, ", ")
+		return waits + "for these --join addresses to confirm that no cluster exists (--bootstrap-expect): " + strings.Join(unresponsive, ", ")
 	}
 	return ""
 }
@@ -112,7 +112,7 @@ func (f Founders) awaited(contacts [][]string, results map[string]joinrpc.InfoRe
 func (d *discovery) bootstrapWith(ctx context.Context, mbr *member.Member, founders *fsm.AwaitedFounders) {
 	if founders != nil && mbr.Raft.Map().Level >= partition.FoundersLevel {
 		if err := mbr.Raft.Propose(ctx, founders); err != nil {
-			d.node.log.Debug("record the founders", "error", err) // the next poll tries again
+			d.node.log.Debug("cannot record the founders", "error", err) // the next poll tries again
 			return
 		}
 	}

@@ -49,13 +49,13 @@ func (d *departed) open(store *storage.Store, s datadir.State) error {
 		}
 		text = standaloneMeta(s, true)[departedKey]
 		if err := store.SetMeta(map[string][]byte{departedKey: text}); err != nil {
-			return fmt.Errorf("store that the node has left its cluster: %w", err)
+			return fmt.Errorf("record that the node has left its cluster: %w", err)
 		}
 	}
 
 	alone, err := strconv.ParseUint(string(text), 16, 64)
 	if err != nil {
-		return fmt.Errorf("%w: the node has left its cluster for %q", storage.ErrCorrupt, text)
+		return fmt.Errorf("%w: invalid cluster ID %q in the record of the node's leave", storage.ErrCorrupt, text)
 	}
 	d.cluster.Store(alone)
 	return nil
@@ -85,7 +85,7 @@ func (d *departed) clear() error {
 		return nil
 	}
 	if err := d.store.SetMeta(map[string][]byte{departedKey: []byte("0")}); err != nil {
-		return fmt.Errorf("store that the node is to serve alone: %w", err)
+		return fmt.Errorf("record that the node runs standalone: %w", err)
 	}
 	d.cluster.Store(0)
 	return nil

@@ -122,7 +122,9 @@ func newDiscovery(n discoveryNode) *discovery {
 	if len(n.cfg.Join) == 0 {
 		d.current.state = stateDone
 	} else {
-		d.update(func(st *discoveryStatus) { st.reason = "discovery: this node is looking for the cluster of its --join" })
+		d.update(func(st *discoveryStatus) {
+			st.reason = "discovery: this node is looking for a cluster at its --join addresses"
+		})
 	}
 	return d
 }
@@ -228,8 +230,9 @@ func (d *discovery) run(ctx context.Context) {
 			return
 		case mbr != d.node.membership(): // an operator has moved the node meanwhile
 		case found.claimed && !d.hasJoinFlag() && hasOperatorJoinedPeer(ctx, mbr):
-			d.node.log.Warn("another cluster counts on this node, but an operator has joined nodes to this one: " +
-				"to merge the two, run dht join for each node here; to keep them apart, run dht forget for this node there")
+			d.node.log.Warn("another cluster lists this node as a member, but an operator has since joined other nodes to this node. " +
+				"To merge the clusters, run dht join for each node of this cluster. To keep them apart, " +
+				"run dht forget for this node in the other cluster")
 			d.stop()
 		case found.cluster != nil:
 			lastBlockedAt = time.Now()
@@ -245,10 +248,10 @@ func (d *discovery) run(ctx context.Context) {
 		case !d.hasJoinFlag():
 			d.bootstrap(ctx)
 		case time.Since(lastBlockedAt) > bootstrapDelay:
-			d.node.log.Info("discovery found no cluster: this node bootstraps one")
+			d.node.log.Info("discovery found no cluster: bootstrapping a new cluster")
 			d.bootstrapWith(ctx, mbr, found.founders)
 		default:
-			d.setReason(fmt.Sprintf("this node bootstraps a cluster if it discovers none within %v", bootstrapDelay), false)
+			d.setReason(fmt.Sprintf("this node will bootstrap a cluster if it discovers none within %v", bootstrapDelay), false)
 		}
 
 		if d.sleep(ctx) != nil {
@@ -288,12 +291,13 @@ func (d *discovery) sleep(ctx context.Context) error {
 func (d *discovery) joinDiscovered(ctx context.Context, mbr *member.Member, found pollResult) {
 	switch {
 	case d.status().state == stateBootstrapped && d.notReadyReason() == "":
-		d.setReason(fmt.Sprintf("this node had bootstrapped a second cluster: it stops serving, and brings its data to the first one, of %s at %s",
+		d.setReason(fmt.Sprintf("this node had bootstrapped a second cluster: it has stopped serving, "+
+			"and is merging its data into the cluster of %s at %s",
 			found.cluster.Name, found.address), true)
 	case d.node.gate.isHoldingForRejoin():
-		d.setReason("this node has restarted empty, and rejoins its cluster at "+found.address, false)
+		d.setReason("this node has restarted empty, and is rejoining its cluster at "+found.address, false)
 	case d.lastTriedCluster != found.cluster.Cluster: // on a retry, keep the previous attempt's error as the reason
-		d.setReason("this node waits until the cluster at "+found.address+" admits it, which takes a quorum there", false)
+		d.setReason("this node waits until the cluster at "+found.address+" admits it, which requires a quorum in that cluster", false)
 	}
 
 	d.lastTriedCluster = found.cluster.Cluster

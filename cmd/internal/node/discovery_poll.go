@@ -100,7 +100,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 
 	if waiting && d.original != "" {
 		return pollResult{needsOperator: true, blocker: fmt.Sprintf("this node runs on a copy of the data of the node at %s: "+
-			"to add it to that node's cluster, keep its data directory, and start it with a new one and another --name", d.original)}
+			"to add it to that node's cluster, keep its data directory, and start it with an empty directory and another --name", d.original)}
 	}
 	if found.cluster != nil {
 		return found
@@ -119,7 +119,7 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 	d.addCallers(&found, mbr, callers, results)
 
 	if waiting && found.blocker == "" && d.node.credentials.HasRefusedComment(bootstrapDelay) {
-		found.blocker = "a node may be looking for this one as its former peer, but " + transport.ErrComment.Reason
+		found.blocker = "a node that may belong to this node's former cluster tried to connect, but " + transport.ErrComment.Reason
 		found.needsOperator = true
 	}
 	if waiting && found.blocker == "" && !skipsFounderWait && !failpoint.On(failpoint.BootstrapAlone) {

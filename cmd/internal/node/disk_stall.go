@@ -45,7 +45,7 @@ func (n *Node) watchDiskStalls() {
 
 		waited += time.Second
 		if waited == reportStallAfter {
-			n.log.Warn("the disk hangs: this node waits for it, unless the disks of most others work")
+			n.log.Warn("the disk hangs: this node will exit soon if most other nodes' disks work, and otherwise waits for the disk")
 		}
 
 		limit := n.cfg.MaxDiskStall

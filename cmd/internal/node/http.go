@@ -62,7 +62,7 @@ func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
 		}
 
 		n.discovery.recordCaller(from.Address, false)
-		refusal := transport.Refusal{Status: http.StatusMisdirectedRequest, Reason: fmt.Sprintf("node %s is not here (any more)", target)}
+		refusal := transport.Refusal{Status: http.StatusMisdirectedRequest, Reason: fmt.Sprintf("node %s does not run at this address", target)}
 		refusal.Answer(w)
 		return
 	}

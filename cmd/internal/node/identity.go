@@ -96,7 +96,7 @@ func (n *Node) replaceUnusedCluster(s datadir.State, had partition.Settings) err
 	}
 
 	n.state.Set(s)
-	n.log.Info("this node never had a key or a peer, so it takes its name and settings anew",
+	n.log.Info("this node never had a key or a peer, so it adopts the name and settings that it was started with",
 		"partitions", given.Partitions, "replicas", given.Replicas)
 	return nil
 }

@@ -60,7 +60,7 @@ const (
 var (
 	// errClusterChanged means that the target's cluster or this node's own has changed, so the join must start over.
 	// The attempt has had no effect.
-	errClusterChanged = errors.New("the cluster to join is joining another one")
+	errClusterChanged = errors.New("one of the two clusters changed during the join")
 )
 
 // joinRequest is one join, across all its attempts.
@@ -175,7 +175,7 @@ func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, err
 			return nil, errClusterChanged
 		}
 		if err != nil {
-			return nil, fmt.Errorf("leave the present cluster first: %w", err)
+			return nil, fmt.Errorf("leave the current cluster first: %w", err)
 		}
 		j.hasLeft = true
 		return nil, errClusterChanged // the other cluster may have changed meanwhile
@@ -211,7 +211,7 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	case errors.Is(err, fsm.ErrNotAlone), errors.Is(err, fsm.ErrDeparting):
 		return errClusterChanged
 	case err != nil:
-		return fmt.Errorf("keep others from joining this node: %w", err)
+		return fmt.Errorf("block other nodes from joining this node: %w", err)
 	}
 
 	j.node.drainForJoin(ctx, old)
@@ -261,7 +261,8 @@ func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 	n.log.Info("joined", "cluster", mbr.Record.Cluster,
 		"imported", report.Imported, "replaced", report.Replaced, "lost", report.Lost, "damaged", report.Damaged)
 	if report.Waiting > 0 {
-		n.log.Warn("some partitions are unavailable because their nodes are down: start those again with their data directories, or see dht forget --help", "partitions", report.Waiting)
+		n.log.Warn("some partitions are unavailable because their nodes are down: start those nodes again with their data directories, "+
+			"or see dht forget --help", "partitions", report.Waiting)
 	}
 	return report, nil
 }

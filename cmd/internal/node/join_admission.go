@@ -18,9 +18,9 @@ import (
 const addTimeout = 8 * time.Second
 
 var (
-	errTargetUnresponsive = fmt.Errorf("%w: the cluster to join has stopped answering; this node stays as it was "+
-		"(if it was added, the cluster removes it again)", partition.ErrUnavailable)
-	errRemovedByTarget = fmt.Errorf("%w: the cluster to join has removed this node again; it stays as it was",
+	errTargetUnresponsive = fmt.Errorf("%w: the target cluster stopped responding during the join; "+
+		"this node is unchanged (if the cluster has already added it, the cluster will remove it)", partition.ErrUnavailable)
+	errRemovedByTarget = fmt.Errorf("%w: the target cluster removed this node before the join finished; this node is unchanged",
 		partition.ErrUnavailable)
 )
 

@@ -36,7 +36,7 @@ func (n *Node) drainForJoin(ctx context.Context, old *member.Member) {
 	// Wait for pending transactional writes (intents), which a crash may have left unresolved. The merge into the new
 	// cluster reads only ordinary records, and would miss them.
 	if err := old.Host().AwaitNoIntents(ctx); err != nil && ctx.Err() == nil {
-		n.log.Warn("the join goes on although a transaction is not finished: it may take effect in part")
+		n.log.Warn("joining despite an unfinished transaction, which may be left half applied")
 	}
 }
 
@@ -61,7 +61,7 @@ func (sw *joinSwitch) run(ctx context.Context) error {
 func (sw *joinSwitch) rollBack(ctx context.Context, cause error) error {
 	if sw.next != nil {
 		if err := sw.node.memberships.close(sw.next); err != nil {
-			sw.node.log.Warn("stay alone", "error", err)
+			sw.node.log.Warn("cannot close the new membership after a failed join", "error", err)
 		}
 	}
 
@@ -72,7 +72,7 @@ func (sw *joinSwitch) rollBack(ctx context.Context, cause error) error {
 
 	sw.node.gate.open(sw.old)
 	if err := admitJoiners(ctx, sw.old); err != nil {
-		sw.node.log.Warn("stay alone", "error", err)
+		sw.node.log.Warn("cannot accept joins again after a failed join", "error", err)
 	}
 	return cause
 }

@@ -41,8 +41,9 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 	return n.changes.run(client, func(ctx, client context.Context) error {
 		isDiscovering := n.gate.isDiscovering(n.membership())
 		if isDiscovering && !alone && n.cfg.Founders.Count > 0 {
-			return fmt.Errorf("%w: %s is in no cluster, and waits for one (--bootstrap-expect): stop it, and run dht forget if "+
-				"its cluster still lists it; to use it alone: dht leave --alone --addr THIS_NODE", admin.ErrConflict, n.cfg.Name)
+			return fmt.Errorf("%w: %s has no cluster to leave, because it is still waiting for one (--bootstrap-expect); "+
+				"to remove the node, stop it, and run dht forget if its cluster still lists it; to use it alone: "+
+				"dht leave --alone --addr THIS_NODE", admin.ErrConflict, n.cfg.Name)
 		}
 
 		alone = alone || (isDiscovering && n.retiredErr() == nil)
@@ -287,7 +288,8 @@ func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 
 	for _, c := range replicas {
 		if c.Position.Missing != nil && mbr.KeepsReplica(c.Partition) {
-			n.log.Warn("a replica was not kept, because it is incomplete or its log is damaged: if it was the only one, restore a backup",
+			n.log.Warn("a replica was not kept, because it is incomplete or its log is corrupt: "+
+				"if it was the partition's only replica, restore a backup",
 				"partition", c.Partition)
 		}
 	}

@@ -30,7 +30,7 @@ func (n *Node) watchLeave(ctx context.Context, mbr *member.Member) {
 
 // checkLeaveCanFinish returns nil, or an admin.ErrLeaveStalled that says what to do.
 func (n *Node) checkLeaveCanFinish(ctx context.Context, mbr *member.Member) error {
-	cancel := "take it back: dht leave --cancel " + shell.Operand(n.cfg.Name)
+	cancel := "cancel the leave: dht leave --cancel " + shell.Operand(n.cfg.Name)
 	if h := mbr.Host(); h != nil && h.Status().Irreparable > 0 {
 		return fmt.Errorf("%w: a partition's only replica is damaged, and cannot be copied; %s; then see dht join --help",
 			admin.ErrLeaveStalled, cancel)

@@ -52,8 +52,8 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 			return fmt.Errorf("%w: %w", ErrConfig, err)
 		}
 		if cfg.Advertise == "" {
-			return fmt.Errorf("%w: host %s stands for every address of this machine: say with --advertise HOST:PORT "+
-				"where others reach this node", ErrConfig, cfg.Host)
+			return fmt.Errorf("%w: host %s means every address of this machine: set --advertise HOST:PORT to the address at which other "+
+				"nodes can reach this node", ErrConfig, cfg.Host)
 		}
 	}
 
@@ -65,8 +65,8 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 	var lc net.ListenConfig
 	ln, err := lc.Listen(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(cfg.Port)))
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("port %d is in use. For one more node on this machine give another name and port (and --data-dir, if any): "+
-			"--name peer2 --port %d --join localhost:%d. Or stop the process that has the port: %w", cfg.Port, cfg.Port+1, cfg.Port, err)
+		return fmt.Errorf("port %d is in use. To run another node on this machine, give another name and port (and --data-dir, if any): "+
+			"--name peer2 --port %d --join localhost:%d. Or stop the process that uses the port: %w", cfg.Port, cfg.Port+1, cfg.Port, err)
 	}
 	if err != nil {
 		return fmt.Errorf("open the port: %w", err)
@@ -109,7 +109,7 @@ func (p *port) listenAtLocalhost(ctx context.Context, cfg *Config, log *slog.Log
 		case err == nil:
 			p.listener = transport.Both(p.listener, local)
 		case errors.Is(err, syscall.EADDRINUSE): // other errors mean that the machine lacks this address
-			log.Info("localhost does not always lead to this node", "error", err)
+			log.Info("another process uses this port on a loopback address, so connections to localhost may not reach this node", "error", err)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func writeRecords(records []queuedRecord, dropped int) {
 	}
 
 	if dropped > 0 {
-		notice := slog.NewRecord(time.Now(), slog.LevelWarn, "lines were dropped here, because the log did not take them in time", 0)
+		notice := slog.NewRecord(time.Now(), slog.LevelWarn, "lines were dropped here, because the log output was too slow", 0)
 		notice.Add("lines", dropped)
 		_ = records[0].to.Handle(context.Background(), notice)
 	}

@@ -65,7 +65,7 @@ func (n *Node) onMembershipOver(mbr *member.Member, cause error) {
 
 	if errors.Is(cause, member.ErrRemoved) {
 		if err := n.store.SetMeta(map[string][]byte{removedKey: []byte(mbr.Record.Node.String())}); err != nil {
-			n.fail(fmt.Errorf("store that the node was removed: %w", err))
+			n.fail(fmt.Errorf("record that the node was removed: %w", err))
 		}
 		if n.state.Get().Leave != nil {
 			return
@@ -136,6 +136,6 @@ func (n *Node) deleteOldRaft() error {
 // reused, and the next start retries.
 func (n *Node) deleteRaft(g storage.Generation) {
 	if err := os.RemoveAll(datadir.RaftDir(n.cfg.DataDir, g)); err != nil {
-		n.log.Warn("delete an old Raft directory", "error", err)
+		n.log.Warn("cannot delete an old Raft directory", "error", err)
 	}
 }

@@ -286,7 +286,7 @@ func (n *Node) finishStart(ctx context.Context) {
 		return
 	}
 	if err != nil && ctx.Err() == nil {
-		n.log.Warn("this node could not finish its start, or the join or leave that it was in", "error", err)
+		n.log.Warn("this node could not finish starting, or resume an interrupted join or leave", "error", err)
 	}
 	n.discovery.run(ctx)
 }

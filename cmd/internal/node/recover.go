@@ -157,7 +157,7 @@ func (n *Node) Recover(client context.Context) error {
 	old.Abandon()
 	return n.changes.runWithoutQuorum(context.WithoutCancel(client), func(ctx, _ context.Context) error {
 		if n.membership() != old {
-			return fmt.Errorf("%w: the node has changed its cluster meanwhile: see dht status", admin.ErrConflict)
+			return fmt.Errorf("%w: the node has joined or left a cluster in the meantime: see dht status", admin.ErrConflict)
 		}
 
 		n.gate.holdRequests(ctx, "the node is being recovered")
@@ -232,7 +232,8 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	}
 	old := s.Membership
 	if found, err := fsm.Exists(datadir.RaftDir(dir, old.Generation)); err != nil || found {
-		return 0, cmp.Or(err, fmt.Errorf("%w: start the node; if it says that %s is damaged, move that away first",
+		return 0, cmp.Or(err, fmt.Errorf("%w: the Raft directory still exists, so start the node normally; "+
+			"if the node reports that %s is corrupt, move that directory aside and run this command again",
 			ErrNothingLost, datadir.RaftDir(dir, old.Generation)))
 	}
 

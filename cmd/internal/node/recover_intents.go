@@ -88,10 +88,12 @@ func isOutcomeKnown(store *storage.Store, slots map[partition.ID]storage.Slot, s
 // log names each key in a line of its own, so that the operator can repair them all.
 func (d inDoubt) log(log *slog.Logger) {
 	for _, key := range d.keys {
-		log.Warn("the recovery gives up a transaction's write of this key: its other keys may have been written",
+		log.Warn("the recovery gives up a transaction's write to this key: the transaction may be half applied, "+
+			"so compare the key with the transaction's other keys",
 			"key", excerpt.ForShell([]byte(key)))
 	}
 	if d.err != nil {
-		log.Warn("the recovery may give up further writes of transactions, whose locks it cannot read", "error", d.err)
+		log.Warn("the recovery cannot read all transaction records, so transactions may also be half applied on keys that are not logged",
+			"error", d.err)
 	}
 }

@@ -77,7 +77,7 @@ func (d *discovery) holdIfEmpty(ctx context.Context, store *storage.Store) error
 
 	d.update(func(st *discoveryStatus) {
 		st.state = stateWaiting
-		st.reason = "this node has started empty, and listens for a cluster that counts on it"
+		st.reason = "this node has started empty, and is waiting to see whether a cluster still lists it as a member"
 	})
 	d.node.gate.beginRejoinHold(ctx)
 	return nil
@@ -138,7 +138,7 @@ func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers ma
 		claim := partition.ClusterID(0)
 		switch {
 		case res.Info == nil:
-			found.blocker = fmt.Sprintf("a node at %s looks for a peer here, but this node cannot reach it", address)
+			found.blocker = fmt.Sprintf("a node at %s expects a member of its cluster at this address, but this node cannot reach that node", address)
 			found.needsOperator = true
 			if !isNotListening(res.Err) {
 				claim = c.claim
@@ -156,7 +156,7 @@ func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers ma
 				"run dht join for this node too", address)
 			found.needsOperator = true
 		case res.Err != nil:
-			found.blocker = fmt.Sprintf("a node at %s looks for a peer here, and is still starting", address)
+			found.blocker = fmt.Sprintf("a node at %s expects a member of its cluster at this address, but that node is still starting", address)
 		case res.Info.Settings.Name != mbr.Record.Settings.Name: // --cluster keeps this node out on purpose
 		case c.invites && (waiting || res.Info.Cluster < mbr.Record.Cluster):
 			found.addCandidate(address, res.Info)
@@ -169,7 +169,8 @@ func (d *discovery) addCallers(found *pollResult, mbr *member.Member, callers ma
 	if len(claimants) > 1 && !d.hasJoinFlag() {
 		found.cluster = nil
 		found.needsOperator = true
-		found.blocker = fmt.Sprintf("several clusters count on this node, at %v: choose one with dht join", slices.Sorted(maps.Values(claimants)))
+		found.blocker = fmt.Sprintf("several clusters list this node as a member, at %v: choose one with dht join",
+			slices.Sorted(maps.Values(claimants)))
 	}
 }
 

@@ -33,13 +33,13 @@ func (n *Node) warnOfReservedKeys(ctx context.Context) {
 		err = cmp.Or(n.store.KeysBetween(r.Slot, reserved.Prefix, reserved.End(), count), err)
 	}
 	if err != nil { // the store reports corruption itself
-		n.log.Debug("look for keys with the reserved prefix", "error", err)
+		n.log.Debug("cannot check for keys with the reserved prefix", "error", err)
 	}
 
 	if keys > 0 {
-		n.log.Warn("an older release has stored keys with a prefix that is now reserved; they cannot be read or written, and "+
-			"are lost when their replica moves: before any node joins or leaves, GET the listing, and store its values under other "+
-			"keys; it lacks values above 4 KiB, so take those from a node or a backup of the older release",
+		n.log.Warn("an older release has stored keys with a prefix that is now reserved. These keys cannot be read or written, "+
+			`and are lost when their replica moves. Before any node joins or leaves, GET the path in "listing", `+
+			"and store the values under other keys. The listing omits values above 4 KiB, so get those from a node or a backup of the older release",
 			"keys", keys, "listing", "/db?values&prefix="+url.QueryEscape(txn.HiddenPrefix))
 	}
 }

@@ -98,7 +98,7 @@ func (n *Node) checkSharedSecret(ctx context.Context, mbr *member.Member, c *rem
 	results := mbr.JoinRPC.InfoAll(ctx, c.addresses, joinrpc.Request{})
 	for _, address := range c.addresses {
 		if joinrpc.IsUnauthorized(results[address].Err) {
-			return fmt.Errorf("%w: %s does not prove this node's secret, so the cluster may run on a comment in its secret file; %s",
+			return fmt.Errorf("%w: authentication with %s failed, so the cluster may be using a comment line of the secret file as its secret; %s",
 				admin.ErrConflict, address, transport.CommentRemedy)
 		}
 	}

@@ -136,8 +136,8 @@ func (c Config) checkSettings(s partition.Settings) error {
 			s.Partitions, c.Partitions, s.Partitions))
 	}
 	if c.Missing != 0 && !s.HadStrict(c.Missing == http.StatusNotFound) {
-		errs = append(errs, fmt.Errorf("the cluster answers %d for a missing key, not %d: give --missing %[1]d, or "+
-			"leave it out (dht config changes the setting)", admin.MissingStatus(s), c.Missing))
+		errs = append(errs, fmt.Errorf("the cluster returns %d for a missing key, not %d: give --missing %[1]d, "+
+			"or leave it out (dht config changes the setting)", admin.MissingStatus(s), c.Missing))
 	}
 	return errors.Join(errs...)
 }

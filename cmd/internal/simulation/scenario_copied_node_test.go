@@ -56,9 +56,9 @@ func TestClonedNodesDoNotDisplaceLiveNodes(t *testing.T) {
 		c.expect("k", "v", m.names...)
 
 		drill := c.node("drill-b")
-		c.expectErrorWithin(0, "ready", drill.Ready, "runs on a copy", "--cluster-label")
+		c.expectErrorWithin(0, "ready", drill.Ready, "run on copies", "--cluster-label")
 		reasons := strings.Join(c.status("drill-b").Reasons, "\n")
-		for _, word := range []string{"missing", "recover", "is down", "does not answer"} {
+		for _, word := range []string{"missing", "recover", "is down", "does not answer", "does not respond"} {
 			if strings.Contains(reasons, word) {
 				t.Errorf("the others run, and the status says:\n%s", reasons)
 			}
@@ -75,7 +75,7 @@ func TestCloneAdvertisingOriginalAddressIsRejected(t *testing.T) {
 		m, copies := startProduction(c, dir)
 		drill := c.open("drill", copies["b"], func(cfg *Config) { cfg.Advertise = "b:1" })
 		c.expectUndisturbed(m.names...)
-		c.expectErrorWithin(0, "ready", drill.Ready, "runs on a copy")
+		c.expectErrorWithin(0, "ready", drill.Ready, "run on copies")
 	})
 }
 

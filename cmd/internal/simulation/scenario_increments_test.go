@@ -275,7 +275,7 @@ func TestBackupCopiesWholePartitionsWhenPositionIsInvalid(t *testing.T) {
 		ch.expectIncrement("a", "the point that has recorded the loss", 0)
 
 		ch.position = ch.position[:len(ch.position)-2]
-		ch.expectFull("a", "damaged")
+		ch.expectFull("a", "corrupt")
 
 		c.kill("b")
 		c.awaitQuorumLoss("a")

@@ -47,7 +47,7 @@ func TestClusterChangesAreRejectedWhenNodesLackSpaceForNewReplicas(t *testing.T)
 			if a.Status != 409 {
 				t.Fatalf("%s /dht/leave: got %+v, %v, want 409", method, a, err)
 			}
-			expectWords(t, a.Body, "d stays", "the other nodes lack about", "add a node")
+			expectWords(t, a.Body, "d cannot leave", "the other nodes lack about", "add a node")
 		}
 		_, err := c.tryJoin("d", "x")
 		errIs(t, err, admin.ErrConflict)

@@ -98,7 +98,7 @@ func TestIsolatedNodeReportsWhyItIsNotReady(t *testing.T) {
 			defer c.net.partition("c:1", "d:1")() // so that the leadership cannot move to a node that reaches all
 			time.Sleep(10 * time.Second)
 			heal := c.net.partition("a:1", "b:1")
-			expect(c, "b", "does not reach a (a:1)")
+			expect(c, "b", "cannot reach a (a:1)")
 			for _, name := range []string{"a", "c"} {
 				if err := c.node(name).Ready(); err != nil {
 					t.Errorf("%s: %v", name, err)

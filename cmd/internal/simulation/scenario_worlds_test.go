@@ -100,7 +100,7 @@ func TestInjectedFullDiskIsReportedInStatus(t *testing.T) {
 		defer f.fillDisk(leader)()
 		time.Sleep(5 * time.Second)
 
-		expectWords(t, fmt.Sprint(f.c.status(followers[0]).Reasons), leader, "takes no new values")
+		expectWords(t, fmt.Sprint(f.c.status(followers[0]).Reasons), leader, "accepts no new values")
 		f.c.expectWritable(5*time.Second, followers...)
 	})
 }

@@ -105,7 +105,7 @@ func TestZoneMissingIsReportedInReadiness(t *testing.T) {
 		join := func(cfg *Config) { cfg.Join = []admin.Contact{{Address: "a:1"}} }
 		n := c.open("b", join)
 		c.eventually(time.Minute, "refused", func() error {
-			if err := n.Ready(); err == nil || !strings.Contains(err.Error(), "start it with the zone where it is, such as --zone") {
+			if err := n.Ready(); err == nil || !strings.Contains(err.Error(), "start it with its zone, such as --zone") {
 				return fmt.Errorf("ready: %v", err)
 			}
 			return nil

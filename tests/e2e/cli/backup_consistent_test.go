@@ -120,7 +120,7 @@ func TestConsistentBackupRestartsWhenNodeFails(t *testing.T) {
 	front := killAfterViewsOpen(t, nodes[0], nodes[2])
 	file := filepath.Join(t.TempDir(), "bank")
 	got := harness.ExecWithTimeout(t, 2*time.Minute, "", "backup", file, "--consistent", "--addr", front)
-	if got.Exit != 0 || !strings.Contains(got.Stderr, "beginning anew") || !strings.Contains(got.Stderr, nodes[2].Name) {
+	if got.Exit != 0 || !strings.Contains(got.Stderr, "restarting the backup") || !strings.Contains(got.Stderr, nodes[2].Name) {
 		t.Fatalf("got %+v", got)
 	}
 	if violation := checkRestored(t, bank, file); violation != nil {

@@ -58,7 +58,7 @@ func TestBackupsAreNotIncrementalUntilAllNodesAreUpgraded(t *testing.T) {
 	}
 	for _, n := range nodes {
 		must(t, n.Put(n.Name, "v"))
-		backUp(" full: ", "this point is full, because node ", "has an older release")
+		backUp(" full: ", "this is a full backup, because node ", "has an older release")
 		must(t, n.Stop())
 		n.SetProgram("")
 		n.Restart()

@@ -80,7 +80,7 @@ $`, `{"op":"check","key":"lock","if-match":`+etag+`}`, `{"op":"add","key":"a","b
 		longest = append(longest, fmt.Sprintf(`{"op":"check","key":"many/%d","if-none-match":"*"}`, i))
 	}
 	atomically(t, c, 200, `^({"status":200}\n){128}$`, longest...)
-	exchange(t, c, 200, `"status":400.*a check is for transactions`, "POST", "/db?atomic=false", `{"op":"check","key":"a","if-match":"*"}`)
+	exchange(t, c, 200, `"status":400.*a check is allowed only in a transaction`, "POST", "/db?atomic=false", `{"op":"check","key":"a","if-match":"*"}`)
 	exchange(t, c, 400, "reserved", "GET", "/db/%ff%9c%41%e7%0b%d2%68%b5%1e%83%fa%37%c9%54%ad%06ia", "")
 
 	large := strings.Repeat("v", 600<<10)

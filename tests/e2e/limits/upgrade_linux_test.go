@@ -23,7 +23,7 @@ var upgradeMB = flag.Int("upgrade.mb", defaultUpgradeMB, "the data on each node 
 // What a node logs about its key index.
 const (
 	indexBuilding  = "building the key index"
-	indexPostponed = "no room for the key index: it is postponed"
+	indexPostponed = "no room for the key index: building it is postponed"
 	indexDropped   = "no room for the key index: it is dropped"
 )
 

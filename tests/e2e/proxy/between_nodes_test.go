@@ -17,5 +17,5 @@ func TestProxyBetweenNodesIsReported(t *testing.T) {
 	address := webserver.Nginx.Start(t, `server { listen 80; location / { proxy_pass http://10.0.0.1:9876; } }`, member.Address())
 	n := harness.NewNode(t, harness.Spec{Name: "peer2"})
 	n.Launch(harness.FreePort(t), "--join", address)
-	harness.AwaitUnready(t, n, "an HTTP proxy stands in between")
+	harness.AwaitUnready(t, n, "an HTTP proxy is between them")
 }

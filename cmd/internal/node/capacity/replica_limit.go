@@ -186,13 +186,14 @@ func (mgr *Manager) adjustLimit(ctx context.Context, mbr *member.Member, h *host
 	case err != nil: // a later round retries, and quorum loss is logged elsewhere
 		mbr.Log.Debug("cannot report the replica limit", "error", err)
 	case next.Discard:
-		mbr.Log.Warn("this node stays full: it discards stale replicas, so that its other ones can catch up",
+		mbr.Log.Warn("this node is still full: discarding stale replicas, so that its other replicas can catch up",
 			"replica_limit", next.Limit, "replicas", o.placed)
 	case !self.Limited:
-		mbr.Log.Warn("this node has reached its repair reserve: other nodes take its further replicas if they have room",
+		mbr.Log.Warn("this node has reached its repair reserve: new replicas go to other nodes if they have room",
 			"replica_limit", next.Limit, "replicas", o.placed, "repair_reserve", o.repairReserve)
 	case next.Limit > max(was, o.capacity()):
-		mbr.Log.Warn("partitions have too few replicas for writes: this node offers them its repair reserve",
+		mbr.Log.Warn("some partitions have too few replicas to accept writes: "+
+			"this node is making part of its repair reserve available to rebuild them",
 			"partitions", o.urgent.short, "replica_limit", next.Limit, "replicas", o.placed)
 	default:
 		mbr.Log.Info("this node's replica limit has changed", "from", was, "to", next.Limit)

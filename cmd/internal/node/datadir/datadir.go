@@ -29,7 +29,7 @@ const startEmptyAdvice = "check with dht status that the other nodes can read al
 // Errors for a data directory that no node can start with.
 var (
 	ErrOtherFormat = errors.New("the data directory was written by another release of this program: run that release")
-	ErrNoRaft      = errors.New("the Raft directory is missing, and with it the node's votes: " +
+	ErrNoRaft      = errors.New("the Raft directory (with this node's Raft votes) is missing: " +
 		"put it back if it was moved; otherwise " + startEmptyAdvice + "; if only this node has the data, see dht raft recover --help")
 	ErrNoStore = errors.New("the store is missing or empty, though the node has run before: " +
 		"put it back if it was moved or is not mounted; otherwise " + startEmptyAdvice)
@@ -87,7 +87,7 @@ func makeDir(dir string) error {
 func CheckNeverStarted(dataDir string) error {
 	left, err := RaftGenerations(dataDir)
 	if err == nil && len(left) > 0 {
-		err = fmt.Errorf("%w: there is %s", ErrNoStore, RaftDir(dataDir, left[0]))
+		err = fmt.Errorf("%w (%s is from an earlier run)", ErrNoStore, RaftDir(dataDir, left[0]))
 	}
 	return err
 }

@@ -39,12 +39,11 @@ const (
 
 // errOldFilesExist means that a conversion would overwrite the old files that an earlier conversion kept for a
 // rollback.
-var errOldFilesExist = errors.New("it has the files that an earlier conversion has kept: move it away; nothing was changed")
+var errOldFilesExist = errors.New("this directory holds the old files of an earlier conversion: move it away; nothing was changed")
 
 // errOnlyReplica means that a corrupt replica cannot be rebuilt from another node.
-var errOnlyReplica = errors.New("a part of the data is damaged, and no other node has it; nothing was changed: restore a " +
-	"backup of the data directory, or start the old program with it, which can still read the other keys, and copy " +
-	"them to a new node")
+var errOnlyReplica = errors.New("part of the data is corrupt, and no other node has it; nothing was changed: " +
+	"restore a backup of the data directory, or start the old release on this directory and copy the readable keys to a new node")
 
 func exists(dir, name string) bool {
 	_, err := os.Stat(filepath.Join(dir, name))
@@ -90,13 +89,13 @@ func UpgradeLegacy(dir string, o storage.Options) error {
 		if isLegacy && !hasMoved(dir) {
 			err = errors.Join(err, dropConverted(dir))
 		}
-		return fmt.Errorf("put the converted data in their place: %w", err)
+		return fmt.Errorf("move the converted data into place: %w", err)
 	}
 
 	oldFiles := filepath.Join(dir, oldFilesName)
-	o.Logger.Warn("the data directory of the first release was converted, and the old files are kept: delete them when "+
-		"you no longer need them; to go back, stop all nodes, put the old files back where they were, and start the old "+
-		"program (they lack what is written from now on)", "old_files", oldFiles)
+	o.Logger.Warn("the data directory of the first release was converted, and the old files are kept: "+
+		"delete them when you no longer need them; to downgrade, stop all nodes, put the old files back where they were, "+
+		"and start the old release (this loses all writes since the conversion)", "old_files", oldFiles)
 	return nil
 }
 
@@ -151,7 +150,7 @@ func writeConverted(dir string, o storage.Options) error {
 		if d.Generation != s.Membership.Generation || !hasOtherReplica(m, d.Partition, s.Membership.Node) {
 			return fmt.Errorf("partition %d: %w (%w)", d.Partition, errOnlyReplica, d.Err)
 		}
-		o.Logger.Error("a replica in the old files is damaged: the node gets it again from another node, so keep those running",
+		o.Logger.Error("a replica in the old files is corrupt: it will be rebuilt from another node, so keep the other nodes running",
 			"partition", d.Partition, "error", d.Err)
 	}
 

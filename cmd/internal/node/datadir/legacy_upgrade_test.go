@@ -141,7 +141,7 @@ func TestLegacyStoreIsNotReportedAsDamaged(t *testing.T) {
 	aside := filepath.Join(filepath.Dir(dir), "witness")
 	harness.Must(t, os.Rename(witness[0], aside))
 	_, err = storage.Open(storage.Options{Dir: StoreDir(dir), Logger: slog.New(slog.DiscardHandler)})
-	if err == nil || strings.Contains(err.Error(), "damaged") || !strings.Contains(err.Error(), "marker.witness") {
+	if err == nil || strings.Contains(err.Error(), "corrupt") || !strings.Contains(err.Error(), "marker.witness") {
 		t.Errorf("without one of its files: got %v, want an error that names the file", err)
 	}
 	harness.Must(t, os.Rename(aside, witness[0]))

@@ -45,7 +45,7 @@ func (mg *Merger) skipCorruption(ctx context.Context, replica storage.Replica, c
 	if end == nil {
 		next.Partition++
 	}
-	mg.Log.Error("part of this node's old data is damaged: it cannot be imported into the cluster, and is lost",
+	mg.Log.Error("part of this node's old data is corrupt: it cannot be imported into the cluster, and is lost",
 		"partition", replica.Partition, "after", string(start), "through", string(end), "error", cause)
 
 	mg.mu.Lock()

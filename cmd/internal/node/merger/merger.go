@@ -130,7 +130,7 @@ func (mg *Merger) awaitFates(ctx context.Context, records []record) error {
 	for i := range records {
 		for logged := false; !mg.applyFate(&records[i]); logged = true {
 			if !logged {
-				mg.Log.Warn("the join waits: this node has old data of a partition whose in-sync replicas are all down; "+
+				mg.Log.Warn("the join is waiting to import this node's keys into a partition whose in-sync replicas are all down; "+
 					"start those nodes; only if their data is lost, run dht forget --lose-data for them, which gives up their later writes",
 					"partition", records[i].pos.Partition)
 			}
@@ -279,7 +279,8 @@ func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
 	}
 	key := string(r.pos.Key)
 	if txn.IsHidden(key) { // every primary would reject this key
-		mg.Log.Error("a key of an older release has a prefix that is now reserved: it cannot be written to the cluster, and is lost", "key", key)
+		mg.Log.Error("a key written by an older release has a prefix that is now reserved: "+
+			"it cannot be written to the cluster, and is lost", "key", key)
 		return nil
 	}
 
@@ -370,7 +371,7 @@ func (mg *Merger) writeWithRetry(ctx context.Context, r record) (partition.Op, p
 			return op, outcome, nil
 		}
 
-		mg.Log.Debug("import a key", "error", err)
+		mg.Log.Debug("cannot import a key", "error", err)
 		if err := clock.SleepWithJitter(ctx, retryInterval); err != nil {
 			return op, partition.Outcome{}, err
 		}
