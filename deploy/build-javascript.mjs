@@ -6,7 +6,7 @@
 // declarations. They count as CommonJS, which TypeScript lets either kind of file import.
 
 import { execSync } from "node:child_process"
-import { copyFileSync, writeFileSync } from "node:fs"
+import { copyFileSync, readFileSync, writeFileSync } from "node:fs"
 
 const source = "httpapi/client/javascript"
 
@@ -32,3 +32,7 @@ for (const entry of ["dht", "node", "express"]) {
 }
 `)
 }
+
+// Jest mocks by file. The Node entry must load the file that "pipelinedht" resolves to, or else jest.mock("pipelinedht") would not
+// affect the methods that its Table inherits.
+writeFileSync("build/node.js", readFileSync("build/node.js", "utf8").replaceAll('require("./dht.js")', 'require("./require-dht.js")'))

@@ -14,3 +14,11 @@ test("the stores work", async () => {
 	expect(await new LimitStore(table).increment("jest")).toMatchObject({ totalHits: 1 })
 	await expect(table.get("forbidden")).rejects.toBeInstanceOf(TableError)
 })
+
+test("mocking the package mocks the methods that the Node entry inherits", () => {
+	jest.resetModules()
+	jest.doMock("pipelinedht")
+	const mocked = require("pipelinedht/node")
+
+	expect(jest.isMockFunction(new mocked.Table().get)).toBe(true)
+})
