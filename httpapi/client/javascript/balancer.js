@@ -30,6 +30,7 @@ class Endpoint {
 	// gives up, so it must not take the turn of a watch, which stays.
 	probedAt = { brief: -Infinity, call: -Infinity, watch: -Infinity }
 	hasClosed = false // its connection, after the last response
+	#askedAt = -Infinity // when the first request after a response was sent
 	#avoidedUntil = -Infinity
 	#sickUntil = -Infinity
 	#transport
@@ -48,7 +49,13 @@ class Endpoint {
 	 * @param {Control} control
 	 */
 	send(message, control) {
+		if (this.#askedAt <= this.heardAt) this.#askedAt = now()
 		return this.#transport(this.node, message, control)
+	}
+
+	/** The seconds for which the node has had requests, but has sent nothing. */
+	get silentFor() {
+		return now() - Math.max(this.#askedAt, this.heardAt)
 	}
 
 	/** Whether its last response was recent, and has said that the cluster bypasses it. */
@@ -108,7 +115,7 @@ class Endpoint {
 			// Prefer marks the connection as a client's, so that the node gives notice before it closes it. From another
 			// origin it would cost a preflight.
 			const headers = { ...(!isCrossOrigin(this.node) && { Prefer: "handling=lenient" }) }
-			const response = await this.send({ method, path, headers, mayResend: true }, control)
+			const response = await this.send({ method, path, headers, mayResend: true, lane: "probe" }, control)
 			this.noteResponse(response)
 			while (await response.read()); // Then the connection can be used again.
 			return response

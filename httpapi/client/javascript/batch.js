@@ -4,7 +4,7 @@ import { bytesOf, escapeKey } from "./arguments.js"
 import { TableError, Unknown } from "./errors.js"
 import { lineOf, ndjson, resultOf } from "./lines.js"
 import { Answer } from "./request.js"
-import { now } from "./waiting.js"
+import { asUnknownIfAborted, now } from "./waiting.js"
 
 /** @import { Operation } from "./arguments.js" */
 /** @import { Nodes } from "./nodes.js" */
@@ -56,7 +56,7 @@ class Batch {
 		const index = this.results.push(this.#failure ?? null) - 1
 		if (this.#failure) return
 		if (this.#unknown.has(operation.key)) {
-			this.results[index] = skipped("an earlier write of this key may still take effect: read it first")
+			this.results[index] = skipped("an earlier write of this key may still take effect")
 			return
 		}
 
@@ -77,6 +77,8 @@ class Batch {
 				await (alone ? this.#put(first.index, first.operation) : this.#send(until))
 			} catch (error) {
 				if (!(error instanceof TableError)) throw error
+				// An abort ends the whole batch, whose earlier parts may have taken effect.
+				if (error.cause) throw this.#started ? asUnknownIfAborted(error, this.#signal) : error
 				const isAboutKey = alone && Math.floor(error.status / 100) === 4
 				if (!this.#started && !isAboutKey) throw error
 

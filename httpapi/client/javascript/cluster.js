@@ -7,7 +7,7 @@ import {
 	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, linesRequest, needsUpgrade,
 } from "./request.js"
 import { Control, Hedge, dialTimeout, probeAfter } from "./transport.js"
-import { after, afterRunning, backOff, now, stopwatch, whenAborted } from "./waiting.js"
+import { abortErrorOf, after, afterRunning, backOff, now, stopwatch, throwIfAborted, whenAborted } from "./waiting.js"
 
 /** @import { Balancer } from "./balancer.js" */
 /** @import { Level, Request } from "./request.js" */
@@ -79,7 +79,7 @@ class Cluster {
 	async awaitFound(signal) {
 		const until = now() + this.#timeout
 		for (;;) {
-			signal?.throwIfAborted()
+			throwIfAborted(signal)
 			const failure = this.#id ? undefined : await this.find(signal)
 			if (!failure) return
 			if (!this.#balancer.hasConnected || now() > until) throw failure.error
@@ -173,8 +173,9 @@ class Cluster {
 		const mayHaveRestarted = endpoint.state !== "up" || endpoint.hasClosed || now() - endpoint.heardAt > quickestRestart
 		if (!mayHaveRestarted || isCrossOrigin(node)) return undefined
 
+		const { signal, queuedFor } = request
 		const limit = Math.min(until - now(), this.#timeout / 4, 5)
-		const ready = await this.#attempt(node, { ...getReady, signal: request.signal }, now() + limit, false)
+		const ready = await this.#attempt(node, { ...getReady, signal, queuedFor }, now() + limit, false)
 		const unsent = { sent: false, repeated }
 		if (ready.cluster !== request.cluster && ready.cluster !== "*") {
 			endpoint.state = "down"
@@ -191,7 +192,7 @@ class Cluster {
 	 * @returns {Promise<Level>}
 	 */
 	async level(key, signal) {
-		signal?.throwIfAborted()
+		throwIfAborted(signal)
 		const known = this.knownLevel
 		if (known) return known
 		this.#readingLevel ??= new Lookup(needless => this.#readLevel(key, needless).finally(() => (this.#readingLevel = undefined)))
@@ -205,7 +206,7 @@ class Cluster {
 	 * @param {AbortSignal} [signal]
 	 */
 	async levelWithin(seconds, key, signal) {
-		signal?.throwIfAborted()
+		throwIfAborted(signal)
 		const control = new Control()
 		control.follow(signal)
 		const timer = afterRunning(Math.max(seconds, 0.1), () => control.abort())
@@ -317,7 +318,8 @@ class Cluster {
 		try {
 			return await lookup.join(signal)
 		} catch (error) {
-			if (signal?.aborted) {
+			// Only the first caller to give up counts. Otherwise each timeout in a busy program would start another lookup.
+			if (signal?.aborted && (lookup === this.#looking || lookup === this.#readingLevel)) {
 				this.#balancer.abandon(this.#balancer.endpoints[node], false)
 				this.#looking = this.#readingLevel = undefined
 			}
@@ -353,7 +355,7 @@ class Lookup {
 		clearTimeout(this.#timer)
 		return new Promise((resolve, reject) => {
 			const stopListening = whenAborted(signal, () => {
-				reject(signal?.reason)
+				reject(abortErrorOf(signal))
 				if (--this.#callers === 0) this.#timer = after(probeAfter, () => this.#needless.abort())
 			})
 			this.#result.then(resolve, reject).finally(stopListening)

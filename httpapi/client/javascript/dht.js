@@ -1,7 +1,8 @@
 /**
  * The JavaScript client of PipelineDHT. It is a module for browsers, Bun, Deno, and Node 18 and later, and needs no other
  * package. If you have it from a node as one file, name it dht.mjs for Node, unless your package is of the type "module".
- * The package has a faster entry for Node, "pipelinedht/node".
+ * The package has a faster entry for Node, "pipelinedht/node". Use that in a busy service: fetch reconnects after every timeout,
+ * so with TLS and short deadlines it may not recover from an overload.
  *
  *     import { Table } from "./dht.js"
  *
@@ -20,7 +21,8 @@
  *     A watch that has begun also outlasts a lost quorum.
  *  3. No write takes effect twice. Transactions, adds and conditional writes have an idempotency key, so they are
  *     retried for a minute (from feature level 5). Other writes are retried only if they certainly had no effect.
- *     After Unknown, read the key before you retry. After any other TableError, nothing took effect.
+ *     After Unknown, a retry is safe only with the first attempt's idempotencyKey or version number. After any other
+ *     TableError, nothing took effect.
  *  4. A condition and its write are atomic. If the condition does not hold, you get ConditionFailed.
  *  5. A listing has each key that exists throughout exactly once. It is complete if it ends without an error.
  *  6. While a lock is held, nobody else has it. Its token is higher than that of any earlier holder.
@@ -32,7 +34,8 @@
  * below feature level 5.
  *
  * Every method takes the option `signal`. When it aborts, the call throws its reason. An aborted write may have
- * taken effect. If the node had not responded, the next call goes to another one.
+ * taken effect, or may still do so. If the reason is another call's TableError, it becomes the cause of a new error that
+ * states this call's own outcome. If the node has stopped responding, the next call goes to another one.
  *
  * Keys are strings. A byte in a key that is not UTF-8 is a character from U+DC80 to U+DCFF.
  *

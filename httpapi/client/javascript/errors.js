@@ -1,6 +1,10 @@
 // The errors that callers get.
 
-/** A request failed. Nothing took effect, unless this is an Unknown. */
+/**
+ * A request failed. Nothing took effect, unless this is an Unknown.
+ *
+ * A call whose signal aborts throws the signal's reason instead, such as a TimeoutError. Treat that like Unknown.
+ */
 export class TableError extends Error {
 	/**
 	 * @param {string} message
@@ -15,7 +19,10 @@ export class TableError extends Error {
 	}
 }
 
-/** A write may have taken effect, or may still do so. Read the key before you try again. */
+/**
+ * A write may have taken effect, or may still do so. A read cannot prove that it failed. Retry it only if every attempt, including
+ * the first, has the same idempotencyKey (within 5 minutes) or the same version number as its condition.
+ */
 export class Unknown extends TableError {}
 
 /** The condition of a write did not hold. Nothing took effect. */

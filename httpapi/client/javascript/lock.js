@@ -4,7 +4,7 @@ import { conditionOf, environment, ifMatchOf } from "./arguments.js"
 import { ConditionFailed, LockLost, TableError, Unknown } from "./errors.js"
 import { newIdempotencyKey } from "./nodes.js"
 import { hasIdempotency } from "./request.js"
-import { after, now, pauseSince, secondsUntil, sleep, stopwatch } from "./waiting.js"
+import { after, asUnknownIfAborted, now, pauseSince, secondsUntil, sleep, stopwatch, throwIfAborted } from "./waiting.js"
 
 /** @import { Nodes } from "./nodes.js" */
 /** @import { Request } from "./request.js" */
@@ -65,13 +65,13 @@ export class Lock {
 		// No other client writes this value. So if a response is lost, the value shows whose lock it is.
 		// (A page has crypto.randomUUID only by https://.)
 		const owner = `${environment.HOSTNAME ?? "javascript"} ${Date.now()} ${Math.random()} ${Math.random()}`
-		signal?.throwIfAborted()
+		throwIfAborted(signal)
 		try {
 			while (!this.held) await this.#attempt(owner, until, signal)
 		} catch (error) {
 			if (signal?.aborted) void this.#abandon(owner).catch(() => {}) // Otherwise it expires.
 			else if (this.#acquisition?.isInDoubt) await this.#abandon(owner).catch(() => {})
-			throw error
+			throw asUnknownIfAborted(error, signal)
 		}
 
 		this.#lost = new AbortController() // An earlier lock may have been lost before the task began.
@@ -117,7 +117,7 @@ export class Lock {
 			if (!(error instanceof Unknown || error instanceof ConditionFailed)) throw error
 
 			const found = await this.#find(owner, signal).catch(failure => {
-				signal?.throwIfAborted()
+				throwIfAborted(signal)
 				throw error instanceof Unknown || wait === 0 ? error : failure
 			})
 			if (found?.version) {
@@ -150,6 +150,7 @@ export class Lock {
 	 * @param {string} owner
 	 */
 	async #abandon(owner) {
+		if (this.#acquisition?.isUnsent) return // In an overload, needless cleanups would crowd out the other calls.
 		await this.#acquisition?.revoke()
 
 		const signal = AbortSignal.timeout(cleanupTimeout * 1000)
@@ -213,6 +214,10 @@ class Acquisition {
 	/** @param {Nodes} nodes */
 	constructor(nodes) {
 		this.#nodes = nodes
+	}
+
+	get isUnsent() {
+		return this.#nodes.writesSent === 0
 	}
 
 	get isInDoubt() {

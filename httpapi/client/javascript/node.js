@@ -10,33 +10,24 @@
  * @module
  */
 
-import { readFileSync } from "node:fs"
-import http from "node:http"
-import https from "node:https"
-import net from "node:net"
-import process from "node:process"
 import { setImmediate } from "node:timers"
-import tls from "node:tls"
-import { urlToHttpOptions } from "node:url"
 
 import { Table as FetchTable } from "./dht.js"
+import { Dialer } from "./dialer.js"
+import { Pool, idleTimeout, noteIdleTimeout } from "./pool.js"
 import { SharedConnection } from "./sharedconn.js"
 import { failureOf } from "./transport.js"
 import { now } from "./waiting.js"
 
 export * from "./dht.js"
 
-/** @import { Socket } from "node:net" */
+/** @import http from "node:http" */
 /** @import { Reply, Transport } from "./transport.js" */
 
-// The other modules rely on these two being those of fetch.
-const dialTimeout = 10_000 // ms
-const idleTimeout = 4_000 // ms; proxies close idle connections from 5 s on
-
-const socketsName = "node" // under which an agent keeps its connections
-
 const offersToMerge = 16 // So many calls go alone before a shared connection is opened, since a short program needs none.
-const pauseAfterFailure = 5 // seconds without another try, if a shared connection has not opened
+// Seconds without another try if a shared connection has not opened. The pause doubles with each failure. It starts short, because
+// a stall may be the cause, and a busy program cannot keep up without merging.
+const pauseAfterFailure = { first: 0.25, longest: 5 }
 const pauseAfterRefusal = 600 // the same if a proxy has passed on the offer, but refuses the connection; it logs each
 
 /** The table of a cluster. */
@@ -50,8 +41,8 @@ if (!("Bun" in globalThis || "Deno" in globalThis)) {
 
 /** @type {Transport} */
 async function sendMerged(node, message, control) {
-	const pool = poolOf(node)
-	const shared = message.mayMerge ? pool.sharedConnection() : undefined
+	const connections = connectionsTo(node)
+	const shared = message.mayMerge ? connections.sharedConnection() : undefined
 	const merged = shared && (await shared.send(message, control))
 	if (merged) return merged
 
@@ -59,14 +50,15 @@ async function sendMerged(node, message, control) {
 	const reply = await sendAlone(node, { ...message, headers: { ...message.headers, Connection: "dht-merge" } }, control)
 	if (reply.headers.get("DHT-Merge")) {
 		reply.isLeaving = reply.headers.get("Connection") === "close"
-		if (reply.isLeaving) pool.offers = 0
-		else if (message.mayMerge && !shared) pool.offers++
+		if (reply.isLeaving) connections.offers = 0
+		else if (message.mayMerge && !shared) connections.offers++
 	}
 	return reply
 }
 
 /** @type {Transport} */
-function sendAlone(node, { method, path, headers, body }, control) {
+function sendAlone(node, message, control) {
+	const { pool } = connectionsTo(node)
 	return new Promise((resolve, reject) => {
 		let hasConnected = false
 		let isWritten = false
@@ -80,14 +72,12 @@ function sendAlone(node, { method, path, headers, body }, control) {
 		/** @type {http.ClientRequest} */
 		let request
 		try {
-			request = poolOf(node).request(method, path, headers)
+			request = pool.request(message, control)
 		} catch (error) {
 			return fail(error)
 		}
 
-		if (request.reusedSocket) hasConnected = true
-		else request.on("socket", socket => superviseDial(socket, () => (hasConnected = true)))
-
+		request.on("socket", () => (hasConnected = true))
 		request.on("error", fail)
 		request.on("upgrade", (_, socket) => {
 			// Without this listener, the request would end with neither a response nor an error.
@@ -95,8 +85,9 @@ function sendAlone(node, { method, path, headers, body }, control) {
 			fail(new Error("a proxy has switched protocols"))
 		})
 		request.on("response", response => {
-			hasEnded = true
 			noteIdleTimeout(response)
+			if (hasEnded) return // The pool drains it.
+			hasEnded = true
 
 			// Otherwise a response without a length would seem to be whole.
 			request.on("error", error => response.complete || response.destroy(error))
@@ -106,32 +97,18 @@ function sendAlone(node, { method, path, headers, body }, control) {
 			if (encoding === "identity") resolve(new NodeReply(request, response))
 			else fail(new Error(`a proxy has encoded it with ${encoding}: make it honour Accept-Encoding`))
 		})
-		control.onAbort(() => request.destroy(control.reason)) // After the end of the response, this spares the connection.
+		control.onAbort(() => {
+			const awaitsResponse = hasConnected && isWritten && !hasEnded
+			if (awaitsResponse && pool.drain(request, message)) fail(control.reason)
+			else request.destroy(control.reason) // After the end of the response, this spares the connection.
+		})
 
 		// The requests of one turn of the event loop leave together. The nodes then wake up less often, and need half the CPU.
 		setImmediate(() => {
 			isWritten = !hasEnded
-			if (isWritten) request.end(body)
+			if (isWritten) request.end(message.body)
 		})
 	})
-}
-
-/**
- * Closes a new socket unless it connects in time. No byte of a request leaves before onConnect.
- * @param {Socket} socket
- * @param {() => void} onConnect
- */
-function superviseDial(socket, onConnect) {
-	const giveUp = () => socket.destroy(Object.assign(new Error("timed out while connecting"), { code: "ETIMEDOUT" }))
-	const timer = setTimeout(giveUp, dialTimeout)
-	socket.once("close", () => clearTimeout(timer))
-	socket.once("encrypted" in socket ? "secureConnect" : "connect", () => {
-		clearTimeout(timer)
-		onConnect()
-	})
-
-	// node:http stops listening at the end of a response, so an abort just before that would crash the program.
-	socket.on("error", () => {})
 }
 
 /** @implements {Reply} */
@@ -174,53 +151,29 @@ class NodeReply {
 	}
 }
 
-/** @type {Map<string, Pool>} */
-const pools = new Map() // by the URL of the node; all tables share them, as they would those of fetch
+/** @type {Map<string, Connections>} */
+const connectionsByNode = new Map() // by URL; all tables share them, as they would those of fetch
 
 /** @param {string} node */
-function poolOf(node) {
-	let pool = pools.get(node)
-	if (!pool) pools.set(node, (pool = new Pool(new URL(node))))
-	return pool
+function connectionsTo(node) {
+	let connections = connectionsByNode.get(node)
+	if (!connections) connectionsByNode.set(node, (connections = new Connections(new URL(node))))
+	return connections
 }
 
-/**
- * The connections to one node. Unless it is merged, each request has its own, so none queues behind a long poll. Idle ones hold up
- * no exit.
- */
-class Pool {
+/** The connections to one node: a pool for HTTP, and the shared connection of merged calls. */
+class Connections {
 	offers = 0 // to merge, in responses since the last shared connection was dialled
 	/** @type {SharedConnection | undefined} */
 	#shared
 	#dialledAt = -Infinity // of the last shared connection
-	#library
-	#agent
-	#address
-	#prefix
+	#failures = 0 // consecutive shared connections before the last one that did not open
+	#dialer
 
 	/** @param {URL} url */
 	constructor(url) {
-		const isSecure = url.protocol === "https:"
-		this.#library = isSecure ? https : http
-		this.#agent = newAgent(isSecure)
-		this.#address = urlToHttpOptions(url)
-		this.#prefix = url.pathname.replace(/\/$/, "")
-
-		this.#agent.on("free", socket => lastUses.set(socket, { endedAt: Date.now(), bytesRead: socket.bytesRead }))
-	}
-
-	/**
-	 * @param {string} method
-	 * @param {string} path
-	 * @param {{[name: string]: string}} headers
-	 */
-	request(method, path, headers) {
-		this.#dropStale()
-
-		// A flat list of headers would be cheaper. But tracers such as OpenTelemetry take it for an object, and a write would
-		// lose its condition.
-		const { hostname, port } = this.#address
-		return this.#library.request({ agent: this.#agent, hostname, port, method, path: this.#prefix + path, headers })
+		this.#dialer = new Dialer(url)
+		this.pool = new Pool(this.#dialer)
 	}
 
 	/** Returns the shared connection if a request can use it now, or a new one if that is due. */
@@ -230,8 +183,9 @@ class Pool {
 
 		this.offers = 0
 		this.#dialledAt = now()
+		this.#failures = this.#shared && !this.#shared.hasOpened ? this.#failures + 1 : 0
 		try {
-			return (this.#shared = new SharedConnection(this.#dial(), idleTimeout))
+			return (this.#shared = new SharedConnection(this.#dialer.dial(), idleTimeout))
 		} catch {
 			return undefined // A file for TLS is bad. Calls fail once they need a new connection themselves.
 		}
@@ -239,104 +193,12 @@ class Pool {
 
 	get #isDueToShare() {
 		const last = this.#shared
-		const hasProxy = this.#prefix !== ""
+		const hasProxy = this.#dialer.prefix !== ""
 		if (hasProxy || this.offers < offersToMerge) return false
 		if (!last) return true
 
-		const pause = last.wasRefused ? pauseAfterRefusal : pauseAfterFailure
+		const { first, longest } = pauseAfterFailure
+		const pause = last.wasRefused ? pauseAfterRefusal : Math.min(first * 2 ** this.#failures, longest)
 		return last.isRetired && (last.hasOpened || now() - this.#dialledAt >= pause)
-	}
-
-	#dial() {
-		const isSecure = this.#library === https
-		const host = this.#address.hostname ?? ""
-		const port = Number(this.#address.port ?? (isSecure ? 443 : 80))
-		if (!isSecure) return net.connect({ host, port })
-		return tls.connect({ host, port, servername: net.isIP(host) ? undefined : host, ...optionsForTLS() })
-	}
-
-	/** Closes idle connections until the newest, which the agent takes, is usable. A write on a stale one would end with Unknown. */
-	#dropStale() {
-		const idle = this.#agent.freeSockets[socketsName] ?? []
-		for (let i = idle.length - 1; i >= 0 && isStale(idle[i]); i--) {
-			idle[i].destroy().emit("agentRemove") // Otherwise the agent would hand it out until its "close" event.
-		}
-	}
-}
-
-/** @type {WeakMap<Socket, {endedAt: number, bytesRead: number}>} */
-const lastUses = new WeakMap()
-
-/** @type {WeakMap<Socket, number>} */
-const idleTimeouts = new WeakMap() // ms
-
-/**
- * Notes when a proxy says that it will close the connection. The agent of Node 18 ignores that.
- * @param {http.IncomingMessage} response
- */
-function noteIdleTimeout({ headers, socket }) {
-	const seconds = /\btimeout=(\d+)/.exec(String(headers["keep-alive"]))?.[1]
-	const margin = 1000 // ms for a request to get there
-	if (seconds) idleTimeouts.set(socket, Math.min(Number(seconds) * 1000 - margin, idleTimeout))
-}
-
-/** @param {Socket} socket an idle one */
-function isStale(socket) {
-	const { endedAt = 0, bytesRead = 0 } = lastUses.get(socket) ?? {}
-	const isClosed = socket.destroyed || socket.readableEnded
-	// A node announces that it closes a connection by a last response, which node:http discards.
-	const isDismissed = socket.bytesRead > bytesRead
-	// The agent's timers do not run while the event loop is blocked or the process is frozen, as in a serverless function.
-	const hasExpired = Date.now() - endedAt >= (idleTimeouts.get(socket) ?? idleTimeout)
-	return isClosed || isDismissed || hasExpired
-}
-
-/** @param {boolean} isSecure */
-function newAgent(isSecure) {
-	const options = { keepAlive: true, keepAliveMsecs: 60_000, timeout: idleTimeout, maxFreeSockets: Infinity }
-	// A resumed TLS session would keep the certificates of the first handshake.
-	const agent = isSecure ? new SecureAgent({ ...options, maxCachedSessions: 0 }) : new http.Agent(options)
-
-	// An agent would work out this name three times for each request, to tell its servers apart. Ours has only one.
-	return Object.assign(agent, { getName: () => socketsName })
-}
-
-/** Reads the files for TLS at each dial, so that renewed ones count. As options of an agent they would cost each request. */
-class SecureAgent extends https.Agent {
-	/** @param {https.RequestOptions} options */
-	createConnection(options) {
-		return Reflect.get(https.Agent.prototype, "createConnection").call(this, { ...options, ...optionsForTLS() })
-	}
-}
-
-/** @type {{pem: string, secureContext: tls.SecureContext} | undefined} */
-let lastParsed
-
-/** Parses the TLS files only when their contents change. Parsing a large CA bundle blocks the event loop for about 0.1 s. */
-function optionsForTLS() {
-	const files = filesForTLS()
-	if (!files.ca) return files // The program may change Node's default CAs at any time.
-
-	const pem = [files.ca, files.cert, files.key].join("\0")
-	if (lastParsed?.pem !== pem) lastParsed = { pem, secureContext: tls.createSecureContext(files) }
-	return { ...files, secureContext: lastParsed.secureContext }
-}
-
-function filesForTLS() {
-	const cert = fileOf("DHT_CERT")
-	const key = cert && (fileOf("DHT_KEY") ?? cert)
-	return { ca: fileOf("DHT_CA"), cert, key }
-}
-
-/** @param {string} variable of the environment, with the name of a file */
-function fileOf(variable) {
-	const name = process.env[variable]?.trim()
-	try {
-		const text = name ? readFileSync(name) : undefined
-		const isUTF16 = ["fffe", "feff"].includes(text?.toString("hex", 0, 2) ?? "") // as Windows PowerShell writes it
-		if (isUTF16) throw new Error("it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it")
-		return text
-	} catch (error) {
-		throw new Error(`${variable} names a file that cannot be read: ${/** @type {Error} */ (error).message}`)
 	}
 }

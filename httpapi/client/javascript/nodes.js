@@ -7,14 +7,14 @@ import { countUntil, inFlight, isCrossOrigin, isOfConnecting, reserveConnection,
 import { Queue } from "./queue.js"
 import {
 	Answer, atomicPath, elsewhere, getReady, getRing, hasIdempotency, isMergeable, isOK, isRead, isTooLow, isUrgent, isWatch,
-	mayRepeat, noQuorum,
+	mayRepeat, noQuorum, writtenKeys,
 } from "./request.js"
 import { Control, Hedge, Lines, Watchdog, dialTimeout, headersOf, isMisleading, silence, statusOf, superseded } from "./transport.js"
-import { afterRunning, backOff, now, stopwatch } from "./waiting.js"
+import { afterRunning, asUnknownIfAborted, backOff, now, stopwatch, throwIfAborted } from "./waiting.js"
 
 /** @import { Balancer } from "./balancer.js" */
 /** @import { Request } from "./request.js" */
-/** @import { Hedged } from "./transport.js" */
+/** @import { Hedged, Message } from "./transport.js" */
 
 const maxRetryAge = 120 // seconds; the cluster forgets an idempotency key after 300
 const resumeTimeout = 15 // least seconds for a node to resume a watch, or to find that the quorum is lost
@@ -22,6 +22,7 @@ const nothing = new Uint8Array()
 
 /** The nodes of a cluster. A request goes to the one that the balancer picks, and then to the next ones. */
 class Nodes {
+	writesSent = 0 // attempts that may have reached a node
 	#balancer // Copies share it.
 	#queue = new Queue()
 	#token
@@ -52,6 +53,7 @@ class Nodes {
 	 * @param {Request} request
 	 */
 	async send(request) {
+		throwIfAborted(request.signal)
 		const begun = now()
 		const hedge = new Hedge()
 		const retry = () => this.#retry(request, hedge, begun)
@@ -61,6 +63,9 @@ class Nodes {
 		let answer
 		try {
 			answer = await (skipsQueue ? retry() : this.#queue.run(request, request.timeout ?? this.timeout, retry))
+		} catch (error) {
+			const hasLeftQueue = request.queuedFor !== undefined
+			throw hasLeftQueue && !isRead(request) ? asUnknownIfAborted(error, request.signal) : error
 		} finally {
 			hedge.close()
 		}
@@ -89,6 +94,7 @@ class Nodes {
 	 */
 	async #retry(request, hedge, begun) {
 		const { wait = 0, timeout = this.timeout } = request
+		request.queuedFor = now() - begun
 		let until = begun + timeout + wait
 		let minAttempts = request.onWait ? this.#balancer.size : 1
 		/** @type {Map<string, string>} */
@@ -103,7 +109,7 @@ class Nodes {
 		for (let attempts = 1, repeated = false; ; attempts++) {
 			/** @type {Answer | undefined} */
 			let answer
-			request.signal?.throwIfAborted()
+			throwIfAborted(request.signal)
 			if (!this.cluster.id) answer = await this.cluster.find(request.signal)
 			if (!answer || isRead(request)) { // Any node may have the value, also if none is ready.
 				if (attempts > 1 || !isUrgent(request)) await this.#balancer.recheck(age(), request.signal)
@@ -245,12 +251,13 @@ class Nodes {
 	 * @returns {Promise<Answer>}
 	 */
 	async #attempt(node, request, until, repeated, hedged) {
-		const { method, path, body, wait = 0, signal } = request
-		const limit = Math.max(request.onWait ? resumeTimeout : 0.1, until - now())
+		const { method, path, body, wait = 0, queuedFor = 0, signal } = request
+		const begun = now()
+		const limit = Math.max(request.onWait ? resumeTimeout : 0.1, until - begun)
 		const turn = Math.max(request.onWait ? resumeTimeout : 0.1, Math.min(limit, hedged?.turn ?? limit))
 
 		const control = hedged?.control ?? new Control()
-		signal?.throwIfAborted()
+		throwIfAborted(signal)
 		control.follow(signal)
 		const isLong = wait > 0 || isWatch(request)
 		const isBrief = isLong && !reserveConnection(node, control.signal)
@@ -269,9 +276,14 @@ class Nodes {
 		}
 		const turnTimer = turn < limit ? afterRunning(turn, endTurn) : undefined
 
+		const isWrite = !isRead(request)
+		if (isWrite) this.writesSent++
+
 		try {
 			const mayMerge = isMergeable(request) && !repeated // It may be the shared connection that is silent.
-			const message = { method, path, headers, body, mayResend: mayRepeat(request), mayMerge }
+			const lane = isLong ? "long" : isUrgent(request) ? "renewal" : "call"
+			/** @type {Message} */
+			const message = { method, path, headers, body, mayResend: mayRepeat(request), mayMerge, lane, writes: writtenKeys(request) }
 			const response = await watchdog.within(limit, endpoint.send(message, control))
 			clearInterval(turnTimer)
 			endpoint.noteResponse(response)
@@ -293,10 +305,14 @@ class Nodes {
 		} catch (error) {
 			clearInterval(turnTimer)
 			control.abort()
-			if (signal?.aborted) this.#balancer.abandon(endpoint, wait > 0)
-			signal?.throwIfAborted()
+			const { cause = error, isUnsent } = Object(error)
+			if (isWrite && isUnsent) this.writesSent--
 
-			const { cause = error, isUnsent } = /** @type {any} */ (error)
+			// A node that answers other calls is only busy, and the next node would need new connections.
+			const isUnresponsive = endpoint.silentFor >= (queuedFor + now() - begun) / 2
+			if (signal?.aborted && isUnresponsive) this.#balancer.abandon(endpoint, wait > 0)
+			throwIfAborted(signal)
+
 			if (cause.code === "UND_ERR_REQ_CONTENT_LENGTH_MISMATCH") {
 				// After a 421, fetch sends the request again. Node 18 fails at that, because it has used up the body.
 				const { status, headers } = await this.#attempt(node, { ...getReady, signal }, until, false)

@@ -1,8 +1,8 @@
 // The limits on the concurrent requests of a table, each of which takes a connection.
 
 import { TableError } from "./errors.js"
-import { atomicPath } from "./request.js"
-import { after, now, whenAborted } from "./waiting.js"
+import { atomicPath, writtenKeys } from "./request.js"
+import { abortErrorOf, after, now, throwIfAborted, whenAborted } from "./waiting.js"
 
 /** @import { Request } from "./request.js" */
 
@@ -13,6 +13,8 @@ const maxStalledBatches = 64 // stalled batches that may release their slot, in 
 const stalledAfter = 1 // seconds
 const smallBatchKeys = 32
 const batchPath = "/db"
+const overloadMemory = 1 // seconds for which a queue remembers that a call gave up
+const patienceMargin = 1.25 // A call that has waited this much longer than the calls that gave up has a later deadline.
 
 /**
  * Makes calls wait for their turn. Otherwise Promise.all of ten thousand would open as many connections.
@@ -42,6 +44,8 @@ class Queue {
 	async run(request, timeout, send) {
 		const begun = now()
 		const until = begun + timeout
+		const { signal } = request
+		const writes = writtenKeys(request)
 		/** @type {Set<Semaphore>} */
 		const held = new Set()
 		this.#held.set(request, held)
@@ -50,13 +54,13 @@ class Queue {
 		try {
 			for (const name of namesOf(request)) {
 				const ofKey = this.#ofKey(name)
-				if (!ofKey.tryAcquire() && !(await ofKey.wait(until, request.signal))) throw timedOutInQueue(request)
+				if (!ofKey.tryAcquire() && !(await ofKey.wait(until, signal, writes))) throw timedOutInQueue(request)
 				held.add(ofKey)
 			}
 
 			// A far node needs more requests at once. So this limit may take only the first quarter of a call's time.
-			if (this.#active.tryAcquire() || (await this.#active.wait(begun + timeout / 4, request.signal))) held.add(this.#active)
-			if (!this.#all.tryAcquire() && !(await this.#all.wait(until, request.signal))) throw timedOutInQueue(request)
+			if (this.#active.tryAcquire() || (await this.#active.wait(begun + timeout / 4, signal, writes))) held.add(this.#active)
+			if (!this.#all.tryAcquire() && !(await this.#all.wait(until, signal, writes))) throw timedOutInQueue(request)
 			held.add(this.#all)
 
 			timer = after(stalledAfter, () => held.delete(this.#active) && this.#active.release())
@@ -126,15 +130,13 @@ function namesOf(request) {
 const timedOutInQueue = ({ method, path }) =>
 	new TableError(`${method} ${path.slice(0, 200)}: timed out behind other calls, and was not sent: make fewer at once, or use a batch`)
 
-/** A semaphore that serves its waiters in their order. */
+/** A semaphore that serves its waiters in the order of Waiters. */
 class Semaphore {
 	#limit
 	#onIdle
 	#holders = 0
-	/** @type {Set<() => void> | undefined} */
+	/** @type {Waiters<() => void> | undefined} */
 	#waiters
-	/** @type {Iterator<() => void> | undefined} */
-	#turns // A new iterator would have to skip all waiters that have been deleted.
 
 	/**
 	 * @param {number} limit
@@ -155,38 +157,136 @@ class Semaphore {
 	 * Waits for a holder's place after tryAcquire has failed, and reports whether it has got one in time.
 	 * @param {number} until
 	 * @param {AbortSignal} [signal]
+	 * @param {string[]} [writes] the keys that the call may change
 	 * @returns {Promise<boolean>}
 	 */
-	wait(until, signal) {
-		signal?.throwIfAborted()
-		const waiters = (this.#waiters ??= new Set())
+	wait(until, signal, writes) {
+		throwIfAborted(signal)
+		const waiters = (this.#waiters ??= new Waiters())
 
 		return new Promise((resolve, reject) => {
 			/** @param {boolean} hasPlace */
 			const leave = hasPlace => {
-				waiters.delete(admit)
+				if (!hasPlace) waiters.giveUp(admit)
 				clearTimeout(timer)
 				stopListening()
-				if (!hasPlace && signal?.aborted) reject(signal.reason)
+				if (!hasPlace && signal?.aborted) reject(abortErrorOf(signal))
 				else resolve(hasPlace)
 			}
 			const admit = () => leave(true)
 			const timer = after(Math.max(0, until - now()), () => leave(false))
 			const stopListening = whenAborted(signal, () => leave(false))
-			waiters.add(admit)
+			waiters.add(admit, writes)
 		})
 	}
 
 	release() {
-		if (this.#waiters?.size) {
-			this.#turns ??= this.#waiters.values()
-			const admit = this.#turns.next().value
-			return admit()
-		}
+		const admit = this.#waiters?.take()
+		if (admit) return admit()
 
 		this.#holders--
 		if (this.#holders === 0) this.#onIdle?.()
 	}
 }
 
-export { Queue }
+/**
+ * @template T
+ * @typedef {{value: T, writes: string[], since: number, older?: Waiter<T>, newer?: Waiter<T>}} Waiter
+ */
+
+/**
+ * A queue that is first in, first out until calls time out in it. Then it serves the newest call first, because in an overload
+ * every call would otherwise be sent just before its deadline, and none would succeed. There are two exceptions:
+ *
+ * - A call with a long deadline must not starve. A signal does not reveal its deadline, so the oldest call goes first once it has
+ *   clearly outlasted the calls that gave up.
+ * - A write never overtakes an earlier write of the same key.
+ * @template T
+ */
+class Waiters {
+	/** @type {Map<T, Waiter<T>>} */
+	#all = new Map()
+	/** @type {Map<string, Set<Waiter<T>>>} */
+	#writers = new Map() // by key, the oldest first
+	/** @type {Waiter<T> | undefined} */
+	#oldest
+	/** @type {Waiter<T> | undefined} */
+	#newest
+	#timeout = { after: 0, at: -Infinity } // the longest recent wait after which a call gave up, in seconds
+	#overloadedUntil = -Infinity
+
+	get size() {
+		return this.#all.size
+	}
+
+	/**
+	 * @param {T} value
+	 * @param {string[]} writes the keys that the call may change
+	 */
+	add(value, writes = []) {
+		/** @type {Waiter<T>} */
+		const waiter = { value, writes, since: now(), older: this.#newest, newer: undefined }
+		if (this.#newest) this.#newest.newer = waiter
+		this.#newest = waiter
+		this.#oldest ??= waiter
+
+		this.#all.set(value, waiter)
+		for (const key of writes) this.#writers.set(key, (this.#writers.get(key) ?? new Set()).add(waiter))
+	}
+
+	/** Removes and returns the value whose turn it is, if there is one. */
+	take() {
+		if (!this.#oldest || !this.#newest) return undefined
+		const time = now()
+		const mayTimeOut = time < this.#overloadedUntil && time - this.#oldest.since < patienceMargin * this.#timeout.after
+		const waiter = mayTimeOut ? this.#firstInWriteOrder(this.#newest) : this.#oldest
+		this.#remove(waiter)
+		return waiter.value
+	}
+
+	/**
+	 * Removes a value whose caller has stopped waiting, and reports whether it was still in the queue.
+	 * @param {T} value
+	 */
+	giveUp(value) {
+		const waiter = this.#all.get(value)
+		if (!waiter) return false
+		this.#remove(waiter)
+
+		const at = now()
+		const waited = at - waiter.since
+		if (waited >= this.#timeout.after || at > this.#timeout.at + overloadMemory) this.#timeout = { after: waited, at }
+		this.#overloadedUntil = at + overloadMemory
+		return true
+	}
+
+	/**
+	 * Returns the waiter, or else an earlier write that has to precede it and can go now.
+	 * @param {Waiter<T>} waiter
+	 */
+	#firstInWriteOrder(waiter) {
+		for (;;) {
+			const firstWriters = waiter.writes.map(key => this.#writers.get(key)?.values().next().value)
+			const earlier = firstWriters.find(first => first !== waiter)
+			if (!earlier) return waiter
+			waiter = earlier
+		}
+	}
+
+	/** @param {Waiter<T>} waiter */
+	#remove(waiter) {
+		const { older, newer } = waiter
+		if (older) older.newer = newer
+		else this.#oldest = newer
+		if (newer) newer.older = older
+		else this.#newest = older
+
+		this.#all.delete(waiter.value)
+		for (const key of waiter.writes) {
+			const writers = this.#writers.get(key)
+			if (writers?.delete(waiter) && writers.size === 0) this.#writers.delete(key)
+		}
+	}
+}
+
+export { Queue, Semaphore, Waiters }

@@ -35,11 +35,13 @@ export class Record {
  * @property {Duration} [ttl] The value is deleted after this time; with "keep", when the one before it would
  *     have been.
  * @property {number | string} [version] Write only if the key has this version or ETag; with "*", any version.
+ *     undefined, as in record?.version, means no condition: use absent for a missing key.
  * @property {boolean} [absent] Write only if the key has no value.
  * @property {Duration} [wait] How long to wait until the key is absent.
  * @property {string} [mediaType]
- * @property {string} [idempotencyKey] With the same one, any process can repeat the write for 5 minutes.
- * @property {AbortSignal} [signal]
+ * @property {string} [idempotencyKey] With the same one, any process can repeat the write for 5 minutes. Create it
+ *     once, outside your retry loop.
+ * @property {AbortSignal} [signal] An aborted write throws the reason, such as a TimeoutError, and may still take effect.
  */
 
 /**
@@ -47,8 +49,9 @@ export class Record {
  * @property {number | bigint} [min] If the sum would be lower, you get ConditionFailed, and nothing changes.
  * @property {number | bigint} [max] The same, if it would be higher.
  * @property {Duration} [ttl] Counts only if the key has no value yet.
- * @property {string} [idempotencyKey] As for put.
- * @property {AbortSignal} [signal]
+ * @property {string} [idempotencyKey] Repeats with the same one add only once, for 5 minutes. Create it once, outside your
+ *     retry loop.
+ * @property {AbortSignal} [signal] An aborted add throws the reason, such as a TimeoutError, and may still take effect.
  */
 
 /**
@@ -58,8 +61,8 @@ export class Record {
  * @property {string} key
  * @property {string | Uint8Array} [value]
  * @property {Duration} [ttl] It is rounded up to whole seconds.
- * @property {number | string} [version]
- * @property {boolean} [absent]
+ * @property {number | string} [version] The key must have this version. undefined, as in record?.version, means no condition.
+ * @property {boolean} [absent] The key must have no value.
  * @property {string} [mediaType]
  * @property {number | bigint} [by]
  * @property {number | bigint} [min]

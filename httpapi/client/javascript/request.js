@@ -14,6 +14,8 @@ const noQuorum = "nodes_missing" // the code by which a node says so
 const idempotencyLevel = 5 // the feature level that brings transactions and idempotency keys
 const needsUpgrade = `needs feature level ${idempotencyLevel}: upgrade all nodes`
 const maxMergedBody = 16 << 10 // A larger one gains little, and would delay the others.
+// A node's advice is about one request. It is unsafe for a call whose earlier attempt may apply, or whose idempotency key is ours.
+const retryAdvice = /[;:] (try again|send (it|the request) again|read (the key )?before you|the request may have taken effect)[^;]*/g
 const getRing = { method: "GET", path: "/dht/ring", headers: { Accept: "application/json" } }
 const getReady = { method: "GET", path: "/readyz" }
 
@@ -22,19 +24,26 @@ const getReady = { method: "GET", path: "/readyz" }
  *     method: string, path: string, headers?: {[name: string]: string}, body?: Uint8Array,
  *     wait?: number, idempotent?: boolean, stream?: boolean, timeout?: number, signal?: AbortSignal,
  *     deletes?: string, keys?: string[], operations?: Operation[], idempotencyKey?: string, cluster?: string,
- *     needsUpgrade?: boolean, onWait?: (error: TableError) => void,
+ *     key?: string, queuedFor?: number, needsUpgrade?: boolean, onWait?: (error: TableError) => void,
  * }} Request
  * method is a method of HTTP, or the operation of a batch. wait is how long the node may wait before it
  * answers. idempotent marks a renewal that may be sent twice. With stream, the caller reads the
  * answer line by line. deletes is the path of the key, for a batch of one delete. keys are those of any other batch or
  * transaction. operations are those of a body whose lines succeed or fail together. cluster is the only one that knows
  * the idempotencyKey. needsUpgrade says that the cluster's feature level is too low, so an older node's 503 will last.
- * With onWait, retries outlast a lost quorum.
+ * With onWait, retries outlast a lost quorum. key is the key of a single write. queuedFor is the seconds that
+ * the call has spent in the Queue.
  */
 
 /** @param {Request} request */
 const isRead = ({ method, operations }) =>
 	operations?.every(({ op }) => op === "get" || op === "check") ?? (method === "GET" || method === "get")
+
+/** @param {Request} request */
+function writtenKeys(request) {
+	if (request.key !== undefined) return [request.key]
+	return isRead(request) ? undefined : request.keys
+}
 
 /**
  * Reports whether a request may be sent again although it may have taken effect.
@@ -164,7 +173,8 @@ class Answer {
 		let reason = String(this.json?.detail ?? this.text).trim().slice(0, 500) // A proxy may have sent a page.
 		if (/^-?\d+$/.test(reason)) reason = `the sum would pass its limit, so the counter stays ${reason}`
 		const name = deletes ? `delete ${deletes}` : `${method} ${path}`
-		const text = `${name.slice(0, 200)} at ${this.node}: ${reason}${status}`
+		const where = `${name.slice(0, 200)} at ${this.node}`
+		const text = `${where}: ${reason}${status}`
 
 		if (this.status === 412 && (!this.repeated || mayRepeat(this.request))) {
 			const { line, key, etag, ttl = this.ttl } = this.lines[0] ?? {}
@@ -176,7 +186,8 @@ class Answer {
 		const isRetriedWrite = this.request.idempotencyKey || this.request.idempotent
 		const isOpen = isRetriedWrite && this.repeated && this.status !== 409
 		if (this.status === 412 || isOpen || (!this.hadNoEffect && !isRead(this.request))) {
-			return new Unknown(`${text}: it may have taken effect, so read the key before you retry`, this.status, this.code)
+			const message = `${where}: ${reason.replace(retryAdvice, "")}${status}: it may have taken effect, or may still do so`
+			return new Unknown(message, this.status, this.code)
 		}
 		return new TableError(text, this.status, this.code)
 	}
@@ -253,5 +264,5 @@ const isTooLow = known => Boolean(known.cluster) && !hasIdempotency(known)
 
 export {
 	Answer, atomicPath, elsewhere, fieldsOf, getReady, getRing, hasIdempotency, idempotencyLevel, isMergeable, isOK, isRead,
-	isTooLow, isUrgent, isWatch, linesRequest, mayRepeat, needsUpgrade, noQuorum,
+	isTooLow, isUrgent, isWatch, linesRequest, mayRepeat, needsUpgrade, noQuorum, writtenKeys,
 }

@@ -12,7 +12,7 @@ import { afterRunning, now } from "./waiting.js"
 
 /**
  * A request and its caller. Its ID is 0 until it is written.
- * @typedef {Frame & {resolve(reply?: Reply): void, reject(error: Error): void}} Call
+ * @typedef {Frame & {resolve(reply?: Reply): void, reject(error: unknown): void}} Call
  */
 
 const maxInFlight = 1024 // A node reads no further requests.

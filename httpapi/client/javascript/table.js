@@ -12,8 +12,8 @@ import { Acquisition, Lock, acquisitions } from "./lock.js"
 import { sendByFetch } from "./network.js"
 import { Nodes, newIdempotencyKey } from "./nodes.js"
 import { atomicPath, hasIdempotency, isTooLow, linesRequest, needsUpgrade } from "./request.js"
-import { Update } from "./update.js"
-import { now, pauseSince, secondsUntil, sleep } from "./waiting.js"
+import { RetryTurns, Update } from "./update.js"
+import { now, pauseSince, secondsUntil, throwIfAborted } from "./waiting.js"
 import { Feed, Watch } from "./watch.js"
 
 /** @import { AddOptions, Changes, Duration, Op, PutOptions, Record, Result, WatchEvent } from "./records.js" */
@@ -24,6 +24,7 @@ const longestFetch = 240 // seconds; Node and browsers end a request after 300
 export class Table {
 	#nodes
 	#retryAllWrites
+	#retryTurns = new RetryTurns()
 	/** @type {Acquisition | undefined} */
 	#acquisition // if this is a lock's own table
 
@@ -84,7 +85,7 @@ export class Table {
 			const begun = now()
 			try {
 				// POST does the same as PUT here, but proxies do not send it a second time.
-				const attempt = { method: "POST", path, headers, body, idempotencyKey, signal, wait: secondsUntil(until, longestFetch) }
+				const attempt = { method: "POST", path, key, headers, body, idempotencyKey, signal, wait: secondsUntil(until, longestFetch) }
 				if (this.#acquisition) return (await this.#acquisition.send(attempt, key)).version
 				const isRetried = absent || version !== undefined || idempotencyKey || this.#retryAllWrites
 				return (await (isRetried ? this.#nodes.sendWithReceipt(attempt, key) : this.#nodes.send(attempt))).version
@@ -99,6 +100,9 @@ export class Table {
 
 	/**
 	 * Adds to the number that a key has, and returns the sum. A key without a value counts as 0.
+	 *
+	 * After Unknown or an abort, such as a TimeoutError, the add may still take effect. To retry safely, give every attempt the
+	 * same idempotencyKey.
 	 *
 	 * A sum beyond Number.MAX_SAFE_INTEGER comes as a bigint. If a counter can get so large, pass a bigint,
 	 * and the type of the result says so.
@@ -124,7 +128,7 @@ export class Table {
 	async increment(key, by = undefined, options = {}) {
 		const { min, max, ttl, idempotencyKey, signal } = checked(rules.add, options)
 		const query = queryOf({ add: by === undefined ? "1" : integerOf(by, "by"), min, max, ttl: ttl?.toString() })
-		const request = { method: "POST", path: pathOf(key) + query, idempotencyKey, signal }
+		const request = { method: "POST", path: pathOf(key) + query, key, idempotencyKey, signal }
 		const answer = await this.#nodes.sendWithReceipt(request, key)
 		return { sum: /** @type {any} */ (sumOf(answer.text)), version: answer.version, ttl: answer.ttl }
 	}
@@ -140,8 +144,8 @@ export class Table {
 
 		// A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
 		const body = bytesOf(lineOf({ op: "delete", key, version }))
-		const batch = { method: "POST", path: "/db", headers: { "Content-Type": ndjson }, body, deletes: `/db/${escapeKey(key)}`, signal }
-		const plain = () => ({ method: "DELETE", path: pathOf(key), headers: conditionOf(version), signal })
+		const batch = { method: "POST", path: "/db", key, headers: { "Content-Type": ndjson }, body, deletes: `/db/${escapeKey(key)}`, signal }
+		const plain = () => ({ method: "DELETE", path: pathOf(key), key, headers: conditionOf(version), signal })
 		if (idempotencyKey) return (await this.#nodes.sendWithReceipt({ ...plain(), idempotencyKey }, key)).found
 
 		const isRetried = (version !== undefined || this.#retryAllWrites) && key !== "." && key !== ".."
@@ -168,7 +172,7 @@ export class Table {
 	async renew(key, ttl, options = {}) {
 		const { version, timeout, signal } = checked(rules.renew, options)
 		const headers = { "If-Match": version ?? "*", "DHT-TTL": ttl === "none" ? ttl : String(secondsOf(ttl, "ttl")) }
-		const request = { method: "PATCH", path: pathOf(key), headers, idempotent: version !== undefined, timeout, signal }
+		const request = { method: "PATCH", path: pathOf(key), key, headers, idempotent: version !== undefined, timeout, signal }
 
 		if (request.idempotent && !this.#acquisition) await this.#nodes.sendWithOptionalReceipt(request, newIdempotencyKey())
 		else if (this.#retryAllWrites) await this.#nodes.sendRenewal(request, key)
@@ -212,7 +216,8 @@ export class Table {
 	 * lock before the task ended, you get LockLost.
 	 *
 	 * If it takes longer than `wait` to get the lock, you get ConditionFailed. If this program dies, the lock
-	 * expires after ttl. The signal ends only the wait for the lock.
+	 * expires after ttl. The signal ends only the wait for the lock. Losing the lock does not stop the task, so the task
+	 * must watch lock.signal.
 	 * @template T
 	 * @param {string} key
 	 * @param {(lock: Lock) => T | Promise<T>} task
@@ -295,7 +300,7 @@ export class Table {
 			const page = await this.#nodes.send({ method: "GET", path, headers: { Accept: ndjson }, signal })
 			for (const line of page.text.split("\n").slice(0, -1)) {
 				if (left-- <= 0) return
-				signal?.throwIfAborted()
+				throwIfAborted(signal)
 				yield JSON.parse(line)
 			}
 			const next = /\?(.*)>/.exec(page.headers.get("Link") ?? "")
@@ -304,11 +309,12 @@ export class Table {
 	}
 
 	/**
-	 * Runs many operations with few requests, and returns their results in order.
+	 * Runs many operations with few requests, and returns their results in order. Check each result, because a failed operation
+	 * does not make the call throw.
 	 *
 	 * The result is what put, add, delete or get would return, or the error that it would throw. Some operations
 	 * may fail while others do not. Operations of one key take effect in their order. Each operation has its own ttl and
-	 * condition. A batch cannot have an idempotency key: atomic can.
+	 * condition. A batch cannot have an idempotency key: atomic can. After an abort, any of its writes may take effect.
 	 * @param {Iterable<Op>} operations
 	 * @param {{signal?: AbortSignal}} [options]
 	 * @returns {Promise<Result[]>}
@@ -340,6 +346,9 @@ export class Table {
 	 *
 	 * It returns their results as batch does, and true for a check. If a condition or bound does not hold, you get
 	 * CheckFailed.
+	 *
+	 * After Unknown or an abort, such as a TimeoutError, the transaction may still take effect. To retry safely, create an
+	 * idempotencyKey before the first attempt, and give it to every attempt within 5 minutes.
 	 * @param {Iterable<Op>} operations
 	 * @param {{idempotencyKey?: string, signal?: AbortSignal}} [options]
 	 * @returns {Promise<Exclude<Result, TableError>[]>}
@@ -372,6 +381,9 @@ export class Table {
 	 * After a conflict it all begins again, so change should have no side effects. When the table's timeout is over,
 	 * you get CheckFailed. change may see values of different moments, so its error is thrown only if all of them were
 	 * current together.
+	 *
+	 * List every key that change reads: any other key looks missing, and is written unconditionally. Do not call update again
+	 * after Unknown or an abort, because the change could apply twice.
 	 * @param {Iterable<string>} keys
 	 * @param {(records: Map<string, Record | null>) => Changes | Promise<Changes>} change
 	 * @param {{signal?: AbortSignal}} [options]
@@ -382,12 +394,7 @@ export class Table {
 		if (typeof keys === "string" || typeof change !== "function") {
 			throw new TypeError("an update needs an array of keys and a function: update([key], records => ({ [key]: value }))")
 		}
-		const update = new Update(this, this.#nodes, [...keys].map(keyOf), signal)
-		const until = now() + this.#nodes.timeout
-		for (let backoff = 0.004, conflict; (conflict = await update.attempt(change)); backoff = Math.min(2 * backoff, 0.25)) {
-			if (now() > until) throw conflict
-			await sleep(Math.random() * backoff, signal)
-		}
+		await new Update(this, this.#nodes, [...keys].map(keyOf), signal).run(change, this.#retryTurns)
 	}
 
 	/**
@@ -417,6 +424,9 @@ export class Table {
 	 * since is the id of a "synced" to resume from, or "now". A key's latest state comes at least once, but others may be
 	 * skipped. After a "reset", the keys of its partition come again: those that have not by the next "synced" are gone.
 	 * It survives failures as follow does.
+	 *
+	 * The watch starts when you begin to iterate, not when you call this method. With "now", it misses writes until then, so wait
+	 * for the first "synced" before a write that you need to see.
 	 * @param {string} [prefix]
 	 * @param {{since?: string, onWait?: (error: TableError) => void, signal?: AbortSignal}} [options]
 	 * @returns {AsyncGenerator<WatchEvent, never, void>}
@@ -427,7 +437,7 @@ export class Table {
 		try {
 			for (;;) {
 				for (const event of await feed.nextEvents()) {
-					signal?.throwIfAborted()
+					throwIfAborted(signal)
 					yield event
 				}
 			}

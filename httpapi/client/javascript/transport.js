@@ -2,7 +2,7 @@
 
 import { ndjson } from "./lines.js"
 import { isOK } from "./request.js"
-import { after, now, sleep, whenAborted } from "./waiting.js"
+import { after, now, sleep, throwIfAborted, whenAborted } from "./waiting.js"
 
 /** @import { Balancer, Endpoint } from "./balancer.js" */
 /** @import { Answer, Request } from "./request.js" */
@@ -28,9 +28,11 @@ const superseded = new Error("another attempt has taken its place")
  */
 
 /**
- * With mayMerge, it may share its connection with other requests.
+ * With mayMerge, it may share its connection with other requests. It waits for a connection only behind requests of its own
+ * lane, where "long" stands for long polls and watches. writes has the keys that it may change.
  * @typedef {{
  *     method: string, path: string, headers: {[name: string]: string}, body?: Uint8Array, mayResend: boolean, mayMerge?: boolean,
+ *     lane: "call" | "long" | "renewal" | "probe", writes?: string[],
  * }} Message
  */
 
@@ -45,11 +47,11 @@ const superseded = new Error("another attempt has taken its place")
 /** @typedef {{get(name: string): string | null}} Fields */
 
 /**
- * Returns the error of a Transport.
+ * Returns the error of a Transport. It is not an Error, because a stack trace would add to the cost of each timeout.
  * @param {unknown} cause
  * @param {boolean} isUnsent
  */
-const failureOf = (cause, isUnsent) => Object.assign(new Error("the request has failed", { cause }), { isUnsent })
+const failureOf = (cause, isUnsent) => ({ cause, isUnsent })
 
 /**
  * @param {Request} request
@@ -314,7 +316,7 @@ class Lines {
 		this.#reading ??= this.#chunks.next().then(({ value }) => value, () => {})
 		// What has reached this machine comes within a turn of the event loop.
 		const chunk = await (blocks ? this.#reading : Promise.race([this.#reading, sleep(0.001).then(() => null)]))
-		this.#signal?.throwIfAborted()
+		throwIfAborted(this.#signal)
 		if (chunk === null) return
 		this.#reading = undefined
 		if (!chunk) return void this.close()

@@ -3,11 +3,15 @@
 import { shown, warn } from "./arguments.js"
 import { CheckFailed } from "./errors.js"
 import { foundOf } from "./lines.js"
+import { Semaphore } from "./queue.js"
 import { linesRequest } from "./request.js"
+import { after, now, sleep } from "./waiting.js"
 
 /** @import { Nodes } from "./nodes.js" */
 /** @import { Changes, Op, Record } from "./records.js" */
 /** @import { Table } from "./table.js" */
+
+const longestTurn = 0.5 // seconds; the function of an update may be slow, or may wait for another update
 
 /** One call of Table.update: optimistic concurrency control. */
 class Update {
@@ -17,6 +21,8 @@ class Update {
 	#signal
 	/** @type {Map<string, Record | null>} */
 	#read = new Map()
+	/** @type {Op[]} */
+	#changes = [] // from the last call of the function that has returned
 
 	/**
 	 * @param {Table} table
@@ -32,22 +38,46 @@ class Update {
 	}
 
 	/**
+	 * Makes attempts until one has no conflict, or the table's timeout is over.
+	 * @param {(records: Map<string, Record | null>) => Changes | Promise<Changes>} change
+	 * @param {RetryTurns} turns
+	 */
+	async run(change, turns) {
+		const until = now() + this.#nodes.timeout
+		let conflict = await this.#attempt(change)
+
+		for (let backoff = 0.004; conflict; backoff = Math.min(2 * backoff, 0.25)) {
+			if (now() > until) throw conflict
+			await sleep(Math.random() * backoff, this.#signal)
+
+			// Updates that only read the changed key do not conflict with each other.
+			const endTurn = this.#writes(conflict.key) ? await turns.take(conflict.key, until, this.#signal) : () => {}
+			if (!endTurn) throw conflict
+			conflict = await this.#attempt(change).finally(endTurn)
+		}
+	}
+
+	/** @param {string} key */
+	#writes(key) {
+		return this.#changes.some(change => change.key === key && change.op !== "get" && change.op !== "check")
+	}
+
+	/**
 	 * Returns the conflict, if a key was changed meanwhile.
 	 * @param {(records: Map<string, Record | null>) => Changes | Promise<Changes>} change
 	 */
-	async attempt(change) {
+	async #attempt(change) {
 		const gets = linesRequest("/db", this.#keys.map(key => ({ op: "get", key })), this.#signal)
 		const lines = this.#keys.length > 0 ? (await this.#nodes.send(gets)).lines : []
 		this.#read = new Map(this.#keys.map((key, i) => [key, foundOf(key, lines[i])]))
 
-		let operations
 		try {
-			operations = operationsOf(await change(withProperties(this.#read)), this.#read)
+			this.#changes = operationsOf(await change(withProperties(this.#read)), this.#read)
 		} catch (error) {
 			return this.#throwUnlessStale(error)
 		}
 
-		const failed = await this.#commit(operations)
+		const failed = await this.#commit(this.#changes)
 		if (!failed || (this.#read.has(failed.key) && failed.version !== this.#read.get(failed.key)?.version)) return failed
 		return this.#throwUnlessStale(failed) // a bound or condition of the caller
 	}
@@ -80,6 +110,36 @@ class Update {
 			if (error instanceof CheckFailed) return error
 			throw error
 		}
+	}
+}
+
+/**
+ * Lets a table's updates retry one at a time for each contended key. Only one of them could succeed anyway. If a backlog retried
+ * all at once, the failed attempts would use up the capacity, and the backlog would never shrink.
+ */
+class RetryTurns {
+	/** @type {Map<string, Semaphore>} */
+	#ofKeys = new Map() // only the keys whose turn is taken
+
+	/**
+	 * Waits for a turn, and returns the function that ends it, or undefined if the time is over first.
+	 * @param {string} key
+	 * @param {number} until
+	 * @param {AbortSignal} [signal]
+	 */
+	async take(key, until, signal) {
+		const turn = this.#ofKeys.get(key) ?? new Semaphore(1, () => this.#ofKeys.delete(key))
+		this.#ofKeys.set(key, turn)
+		if (!turn.tryAcquire() && !(await turn.wait(until, signal))) return undefined
+
+		let hasEnded = false
+		const end = () => {
+			clearTimeout(timer)
+			if (!hasEnded) turn.release()
+			hasEnded = true
+		}
+		const timer = after(longestTurn, end)
+		return end
 	}
 }
 
@@ -120,4 +180,4 @@ function operationsOf(changes, read) {
 	return entries.map(([key, value]) => (value === null ? { op: "delete", key } : { op: "put", key, value }))
 }
 
-export { Update }
+export { RetryTurns, Update }

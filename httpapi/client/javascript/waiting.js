@@ -1,5 +1,7 @@
 // Clocks, timers and abort signals.
 
+import { TableError, Unknown } from "./errors.js"
+
 const day = 24 * 3600
 const longPoll = 50 // seconds; many proxies end a request after 60
 
@@ -23,6 +25,34 @@ function whenAborted(signal, callBack) {
 		callbacks.delete(callBack)
 		if (callbacks.size === 0) signal.removeEventListener("abort", listener)
 	}
+}
+
+/**
+ * Returns what an aborted call throws, which is normally the signal's reason. But the reason may be the error of another call,
+ * whose type and status would be taken for this call's outcome. So that error becomes the cause of a plain TableError.
+ * @param {AbortSignal} [signal]
+ */
+function abortErrorOf(signal) {
+	const cause = signal?.reason
+	// A program that mixes import and require can have two copies of each class.
+	const statesOutcome = cause instanceof TableError || ["TableError", "Unknown", "ConditionFailed", "CheckFailed"].includes(cause?.name)
+	return statesOutcome ? Object.assign(new TableError("aborted because another call failed"), { cause }) : cause
+}
+
+/** @param {AbortSignal} [signal] */
+function throwIfAborted(signal) {
+	if (signal?.aborted) throw abortErrorOf(signal)
+}
+
+/**
+ * Turns the TableError of abortErrorOf into an Unknown, for a write that may have been sent. It returns other errors unchanged.
+ * @param {unknown} error
+ * @param {AbortSignal} [signal]
+ */
+function asUnknownIfAborted(error, signal) {
+	if (!signal?.aborted || !(error instanceof TableError) || error.cause !== signal.reason) return error
+	const message = "aborted because another call failed: this write may have taken effect, or may still do so"
+	return Object.assign(new Unknown(message), { cause: error.cause })
 }
 
 function newListener() {
@@ -103,4 +133,7 @@ const backOff = signal => sleep(0.1 + Math.random() / 5, signal)
  */
 const pauseSince = (begun, signal) => sleep(Math.max(0, begun + 0.2 - now()), signal)
 
-export { after, afterRunning, backOff, day, now, pauseSince, secondsUntil, sleep, stopwatch, whenAborted }
+export {
+	abortErrorOf, after, afterRunning, asUnknownIfAborted, backOff, day, now, pauseSince, secondsUntil, sleep, stopwatch,
+	throwIfAborted, whenAborted,
+}

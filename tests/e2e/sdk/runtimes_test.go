@@ -27,6 +27,11 @@ func TestJavaScriptModuleUnitTestsPass(t *testing.T) {
 	runScript(t, packagedClients(t), nil, "modules_test.mjs")
 }
 
+func TestNodeJSClientLimitsCostOfTimeouts(t *testing.T) {
+	t.Parallel()
+	runScript(t, packagedClients(t), nil, "overload_test.mjs")
+}
+
 func TestNodeJSClientManagesConnections(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)

@@ -7,7 +7,7 @@ import { createServer } from "node:http"
 import { Socket } from "node:net"
 import { test } from "node:test"
 
-const { Table } = await import(process.argv[2])
+const { CheckFailed, Table, TableError, Unknown } = await import(process.argv[2])
 const patience = { timeout: 30_000 }
 const usesFetch = !(Symbol.for("pipelinedht.transport") in Table)
 const never = { timeout: 3600 } // so that it cannot be the reason for a failover
@@ -354,4 +354,53 @@ test("keeps the names of its errors when it is minified", async () => {
 	class Own extends Unknown {}
 
 	assert.deepEqual([new Unknown("").name, new Own("").name], ["Unknown", "Own"])
+})
+
+test("states its own outcome when the abort reason is another call's error", patience, async t => {
+	const node = await startNode(t, 1)
+	const { serve } = node
+	const put = { op: "put", key: "k", value: "v" }
+	const calls = [
+		["Unknown", (table, signal) => table.put("k", "v", { signal })],
+		["Unknown", (table, signal) => table.put("k", "v", { absent: true, wait: 60, signal })],
+		["Unknown", (table, signal) => table.add("k", 1, { signal })],
+		["Unknown", (table, signal) => table.delete("k", { signal })],
+		["Unknown", (table, signal) => table.renew("k", 5, { version: 1, signal })],
+		["Unknown", (table, signal) => table.atomic([put], { signal })],
+		["Unknown", (table, signal) => table.batch([put], { signal })],
+		["Unknown", (table, signal) => table.batch([put, { op: "get", key: "k" }], { signal }), 1],
+		["Unknown", (table, signal) => table.update(["k"], () => [put], { signal }), 1],
+		["TableError", (table, signal) => table.update(["k"], () => [put], { signal })],
+		["TableError", (table, signal) => table.get("k", { signal })],
+		["TableError", (table, signal) => table.wait("k", null, { signal })],
+		["Unknown", (table, signal) => table.lock("k", () => {}, { signal })],
+	]
+	const reasons = [new CheckFailed("", 412), new Unknown("", 504), ...[400, 403, 421].map(status => new TableError("", status))]
+
+	for (const [i, [name, call, requestsServed = 0]] of calls.entries()) {
+		for (const cause of reasons) {
+			const control = new AbortController()
+			const token = `${i}-${cause.status}` // An aborted lock's cleanup may still be running.
+			let requests = 0
+			node.serve = (request, response) => {
+				const isOfCall = request.url.startsWith("/db") && request.headers.authorization === `Bearer ${token}`
+				if (isOfCall && requests++ === requestsServed) control.abort(cause)
+				else serve(request, response)
+			}
+			const table = new Table(node.address, { token, timeout: 5 })
+
+			await assert.rejects(call(table, control.signal), { name, status: 0, cause }, String(call))
+			await assert.rejects(call(table, control.signal), { name: "TableError", status: 0, cause }, `unsent: ${call}`)
+		}
+	}
+})
+
+test("advises no retry after an unknown outcome, even if the node does", patience, async t => {
+	const node = await startNode(t, 1)
+	for (const advice of ["read before you try again", "try again", "send the request again with the same Idempotency-Key"]) {
+		node.serve = (_, response) => response.writeHead(504).end(`timed out; ${advice}`)
+
+		const message = /: timed out \(status 504\): it may have taken effect, or may still do so$/
+		await assert.rejects(new Table(node.address).put("k", "v"), { name: "Unknown", message })
+	}
 })

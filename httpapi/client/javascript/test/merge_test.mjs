@@ -203,6 +203,20 @@ for (const [what, onPreface] of Object.entries({
 	})
 }
 
+test("tries to merge again soon after a failure, and less often after several", patience, async t => {
+	const node = Object.assign(await FakeNode.start(t), { onPreface: socket => socket.destroy() })
+	const table = new Table(node.address, { merge: true })
+	const tries = []
+
+	for (let i = 0; i < 5; i++) {
+		stopClockIn(t, 0.3)
+		await getMany(table, callsAlone + 1)
+		tries.push(node.sharedConnections)
+	}
+
+	assert.deepEqual(tries, [1, 2, 2, 3, 3])
+})
+
 test("sends a declined request alone", patience, async t => {
 	const { node, table } = await startMerging(t)
 	node.onFrame = ({ id }, socket) => socket.write(frameOf(kinds.declined, id))
@@ -300,6 +314,7 @@ test("repeats a read on another connection if the shared one is silent", patienc
 test("sends no further call on a silent connection, but still takes its answers", patience, async t => {
 	const connect = t.mock.method(net, "connect")
 	const { node, table } = await startMerging(t)
+	const shared = connect.mock.calls.at(-1).result
 	const first = table.put("first", "v")
 	const { frames, socket } = await node.hold(1)
 
@@ -309,7 +324,7 @@ test("sends no further call on a silent connection, but still takes its answers"
 
 	assert.equal(await first, 7)
 	assert.deepEqual(node.alone, ["POST /db/second"])
-	assert.ok(connect.mock.calls[0].result.destroyed, "the connection is still open after its last answer")
+	assert.ok(shared.destroyed, "the connection is still open after its last answer")
 })
 
 test("does not take a connection for silent once it has answered", patience, async t => {

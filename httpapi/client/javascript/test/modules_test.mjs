@@ -4,7 +4,9 @@ import assert from "node:assert/strict"
 import { test } from "node:test"
 
 import { Balancer } from "../balancer.js"
+import { CheckFailed } from "../errors.js"
 import { Queue } from "../queue.js"
+import { RetryTurns, Update } from "../update.js"
 
 test("stays spread over the near nodes through a rolling restart", async t => {
 	const near = ["a", "b", "c", "d", "e", "f"]
@@ -152,3 +154,27 @@ test("gives no place to a call that has left the queue", async () => {
 	impatient.abort()
 	await Promise.all([...calls, last])
 })
+
+for (const [written, retries] of Object.entries({ hot: [1, 2, 2, 3], other: [10, 10, 10, 10] })) {
+	test(`retries ${retries[0]} of 10 updates at a time if they conflict on "hot" and write "${written}"`, async t => {
+		const fireUpTo = fakeTimers(t)
+		const conflict = Object.assign(new CheckFailed(""), { key: "hot", version: 1 })
+		const nodes = { timeout: 4000, send: async () => ({ lines: [{ found: false }] }) }
+		const commits = []
+		let attempts = 0
+		const table = { atomic: () => new Promise((commit, fail) => (++attempts <= 10 ? fail(conflict) : commits.push(commit))) }
+		const turns = new RetryTurns()
+		for (let i = 0; i < 10; i++) void new Update(table, nodes, ["hot"]).run(() => ({ [written]: "v" }), turns)
+		await fireUpTo(0)
+
+		// The backoffs end, the first retry loses its turn, it commits late, and the second retry commits.
+		const counts = []
+		for (const step of [() => fireUpTo(0.1), () => fireUpTo(1), () => commits[0](), () => commits[1]()]) {
+			await step()
+			await fireUpTo(0)
+			counts.push(commits.length)
+		}
+
+		assert.deepEqual(counts, retries)
+	})
+}

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict"
 import { execFile } from "node:child_process"
+import { X509Certificate } from "node:crypto"
 import { channel } from "node:diagnostics_channel"
 import { getEventListeners, once } from "node:events"
 import { readFileSync, writeFileSync } from "node:fs"
@@ -280,4 +281,27 @@ test("limits the time of a dial, but not of its connection", patience, async t =
 
 	await assert.doesNotReject(new Table(node.address).put("k", "v"))
 	await assert.rejects(new Table(`https://${node.address}`).put("k", "v"), { name: "TableError", message: /while connecting/ })
+})
+
+test("resumes a TLS session only while the CA is unchanged and the node's certificate is valid", patience, async t => {
+	const file = name => `${process.env.CERTIFICATES}/${name}`
+	process.env.DHT_CA = file("ca.crt")
+	t.after(() => (process.env.DHT_CA = ""))
+
+	const [cert, key] = ["node.crt", "node.key"].map(name => readFileSync(file(name)))
+	const serve = ({ socket }, response) => response.setHeader("Connection", "close").end(socket.isSessionReused() ? "resumed" : "full")
+	const { server } = await startNode(t, serve, createSecureServer({ cert, key }))
+	const handshake = async () => (await new Table(`https://localhost:${server.address().port}`).get("k")).text
+	const expiry = Date.parse(new X509Certificate(cert).validTo)
+	let time = expiry - 1000
+	t.mock.method(Date, "now", () => time)
+
+	assert.deepEqual([await handshake(), await handshake(), await handshake()], ["full", "resumed", "resumed"])
+
+	time = expiry
+	assert.equal(await handshake(), "full")
+
+	time = expiry - 1000
+	process.env.DHT_CA = file("client.crt")
+	await assert.rejects(handshake(), /DHT_CA/)
 })
