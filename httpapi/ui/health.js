@@ -55,6 +55,9 @@ function describeHealth() {
 		more.push(element("li", {}, `${count(copying.copies, "replica")} still to be created${size}${time}`))
 	}
 	more.push(...notesOnDifferences().flatMap(inLines))
+	if (status.differing_settings) { // the notes below the table of nodes have the details
+		more.push(element("li", {}, "Settings that differ between nodes: " + status.differing_settings.map(({setting}) => setting).join(", ")))
+	}
 	if (status.backup) more.push(...inLines(status.backup.summary))
 	return [health, [health[0].toUpperCase() + health.slice(1), first?.textContent].filter(Boolean).join(": "), more]
 }
@@ -83,6 +86,7 @@ function drawHealth() {
 	setText(byID("place"), place.filter(Boolean).join(" · "))
 	byID("health").className = health
 	byID("health").classList.toggle("overdue", status?.backup?.overdue === true)
+	byID("health").classList.toggle("mismatch", status?.differing_settings !== undefined)
 	byID("health").classList.toggle("differs", notesOnDifferences().length > 0)
 	setText(byID("verdict"), sentence)
 	setLines(byID("more-health"), more)

@@ -159,6 +159,16 @@ func TestConsoleShowsReplicaDifferencesInHealthBanner(t *testing.T) {
 	p.AwaitTrue(`byID("more-health").textContent.includes("<b> differs") && byID("notes").textContent === "another risk"`)
 }
 
+func TestConsoleShowsSettingsThatDiffer(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	harness.Must(t, harness.Start(t, "peer2", "--max-value", "1MiB").Join(n.Contact()))
+
+	p := chromium.OpenPage(t, "http://"+n.Address())
+	p.Await("#health.mismatch", "differ between nodes: max-value")
+	p.Await("#notes", "differ in --max-value: peer1 versus peer2")
+}
+
 // startConsoleProxy returns the URL of a proxy that serves the node under /store/. Like Apache, it rejects %2F in
 // paths and rewrites ETags.
 func startConsoleProxy(t *testing.T, n *harness.Node) string {
