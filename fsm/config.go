@@ -76,7 +76,8 @@ type Config struct {
 	Fatal  func(error)
 	Logger *slog.Logger
 
-	// WrapCommit is optional. Simulations use it to delay or fail writes. See raftfix.Store.
+	// WrapCommit is optional. Simulations use it to delay or fail writes. See raftfix.Store. In a test binary, setting
+	// it also omits the real fsyncs.
 	WrapCommit func(commit func() error) error
 	// ShortLog is for simulations. It makes the node take a snapshot after each command, and keep only a few entries.
 	ShortLog bool

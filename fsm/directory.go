@@ -57,25 +57,34 @@ func (cfg *Config) openStore() (*raftfix.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return openDirectory(cfg.Dir, owner(cfg.Cluster, cfg.Self), cfg.Fatal)
+	return cfg.openDirectory()
 }
 
-func openDirectory(dir, owner string, fatal func(error)) (*raftfix.Store, error) {
-	path := filepath.Join(dir, dbName)
+func (cfg *Config) openFile(path string) (*raftfix.Store, error) {
+	if cfg.WrapCommit != nil {
+		return raftfix.OpenSimulatedStore(path, cfg.Fatal)
+	}
+	return raftfix.OpenStore(path, cfg.Fatal)
+}
+
+// openDirectory opens the existing store in cfg.Dir, and checks that it belongs to this node.
+func (cfg *Config) openDirectory() (*raftfix.Store, error) {
+	path := filepath.Join(cfg.Dir, dbName)
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
 	}
-	s, err := raftfix.OpenStore(path, fatal)
+	s, err := cfg.openFile(path)
 	if err != nil {
 		return nil, err
 	}
 
+	self := owner(cfg.Cluster, cfg.Self)
 	found, err := s.Get(keyOwner)
 	switch {
 	case errors.Is(err, raftfix.ErrNotFound): // every store is created with an owner
 		err = fmt.Errorf("%w (it does not say whose it is)", ErrDamaged)
-	case err == nil && string(found) != owner:
-		err = fmt.Errorf("%w: %s, this is %s", ErrForeign, found, owner)
+	case err == nil && string(found) != self:
+		err = fmt.Errorf("%w: %s, this is %s", ErrForeign, found, self)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -96,7 +105,7 @@ func (cfg *Config) makeDirectory() error {
 		return err
 	}
 
-	s, err := raftfix.OpenStore(unfinished, cfg.Fatal)
+	s, err := cfg.openFile(unfinished)
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,8 @@ func (r *Raft) Inspect() (Record, error) {
 // InspectDirectory replays the Raft directory of a node that is not running, and returns the resulting state. Like
 // Inspect, it also applies uncommitted entries.
 func InspectDirectory(dir string, cluster partition.ClusterID, self partition.NodeID) (Record, error) {
-	s, err := openDirectory(dir, owner(cluster, self), func(error) {}) // Raft is not running, so errors need not be fatal
+	cfg := Config{Dir: dir, Cluster: cluster, Self: self, Fatal: func(error) {}} // Raft is not running, so errors need not be fatal
+	s, err := cfg.openDirectory()
 	if err != nil {
 		return Record{}, fmt.Errorf("read %s: %w", dir, err)
 	}

@@ -169,6 +169,7 @@ func (c *cluster) config(name string) Config {
 		Dial:           endpoint.dial,
 		MonotonicClock: c.startMonotonicClock(name).read,
 		RawWallClock:   c.wallClock(name),
+		WrapRaftCommit: func(commit func() error) error { return commit() }, // a simulated disk needs no real fsync
 		Lookup: func(_ context.Context, host string) ([]netip.Addr, error) {
 			if addresses, ok := c.hosts[host]; ok {
 				return addresses, nil

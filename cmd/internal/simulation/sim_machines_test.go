@@ -33,8 +33,8 @@ type machines struct {
 	beforeSync func(name string)
 }
 
-// memoryDir returns a temporary directory, in /dev/shm if possible. Raft syncs its file for every entry, which on a
-// real disk takes ten times as long as the rest of the test.
+// memoryDir returns a temporary directory, in /dev/shm if possible. Nodes sync their directories there, and
+// their stores too unless the test simulates the disk.
 func memoryDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "dht-test-")
