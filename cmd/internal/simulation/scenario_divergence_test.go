@@ -78,13 +78,11 @@ func (ic *imageCluster) commit(via string, entries int) {
 	}
 }
 
-// writeNew writes the new values twice, so that each replica has stored that the first write is committed. Without that, a
-// replica that starts late cannot prove a rollback: see the limits in partition/replica/rescue.go.
+// writeNew writes the new values, and waits until each replica has stored that they are committed. Without that, a replica
+// that starts late cannot prove a rollback: see the limits in partition/replica/rescue.go.
 func (ic *imageCluster) writeNew(via string) {
-	for range 2 {
-		ic.c.putAll(via, ic.keys, "new")
-		time.Sleep(time.Second)
-	}
+	ic.c.putAll(via, ic.keys, "new")
+	time.Sleep(3 * time.Second)
 }
 
 func (ic *imageCluster) except(names ...string) []string {
