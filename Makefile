@@ -8,6 +8,7 @@
 #
 # Test
 #   make lint            Run gofmt, vet, staticcheck, go mod tidy and apidiff, and compile for macOS and Windows.
+#                        Type-check the tests for macOS.
 #                        Also run mypy, flake8, tsc, oxlint and shellcheck if they are installed.
 #   make test            Run the tests that every change must pass, with fixed seeds.
 #   make e2e             Run the end-to-end tests, which use real processes and third-party programs. [E2E=./tests/e2e/cli]
@@ -101,6 +102,7 @@ lint:
 	$(GO) vet -tags=$(ALL_TAGS) ./...
 	$(GO) tool staticcheck -tags=$(ALL_TAGS) ./...
 	GOOS=darwin $(GO) build -o /dev/null ./cmd/dht
+	GOOS=darwin $(GO) vet ./...
 	GOOS=windows $(GO) build -o /dev/null ./cmd/dht
 	$(GO) mod tidy -diff
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(STATICCHECK) . && $(GO) test .
@@ -133,8 +135,8 @@ LINT_EXEMPT = $(addprefix httpapi/client/javascript/,arguments.js dht.js) \
 	.ci/install .ci/run cmd/dht/cli/shells/dht.bash deploy/completions/dht.bash deploy/helm/files/kubernetes-rollout.sh \
 	docs/examples/cron-lock.sh
 
-# $(call check,TOOL,ARGS) runs an optional linter. A missing linter is an error only in CI.
-check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi
+# $(call check,TOOL,ARGS) runs an optional linter. A missing linter is an error only in .ci/run.
+check = if command -v $(1) >/dev/null || [ -n "$$DHTTEST_STRICT" ]; then echo "$(1) $(2)"; $(1) $(2); else echo "$(1) is not installed, so it checks nothing"; fi
 CHECK_JS = --strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es2022,dom
 
 # Never run targets in parallel, even with make -j. Real nodes suspect a peer that is starved of CPU for a second.

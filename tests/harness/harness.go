@@ -18,6 +18,7 @@
 //	ca.go, tokens.go       certificates and tokens
 //	repository.go          find files in the repository; markdown.go parses the manual
 //	poll.go                wait for a condition
+//	environment.go         ignore the caller's DHT_ variables
 //	need.go                skip a test that lacks a program or a permission
 //
 // The harness imports nothing of the server, so a test sees only what a user can see. It fails any test in which
@@ -28,7 +29,7 @@
 //
 // Environment:
 //
-//	CI              if not empty, a test that lacks a program fails, and is not skipped
+//	DHTTEST_STRICT  if not empty, a test that lacks a program fails, and is not skipped
 //	DHTTEST_BINARY  a dht binary to test, instead of building one
 //	DHTTEST_RACE    if not empty, the binary is built with the race detector
 //	DHTTEST_KEEP    a directory for logs and data, which stay there

@@ -12,7 +12,11 @@ type Skipper interface {
 	Skipf(format string, args ...any)
 }
 
-// Need skips the test unless all these programs are installed. In CI it fails the test instead: .ci/install installs
+// IsStrict reports whether a missing program fails a test. Only .ci/run asks for that. Hosted CI systems set CI, but do
+// not have all the programs.
+func IsStrict() bool { return os.Getenv("DHTTEST_STRICT") != "" }
+
+// Need skips the test unless all these programs are installed. In .ci/run it fails the test instead: .ci/install installs
 // every program that a test needs, so a skip there would hide that the test never runs.
 func Need(t Skipper, programs ...string) {
 	t.Helper()
@@ -20,7 +24,7 @@ func Need(t Skipper, programs ...string) {
 		_, err := exec.LookPath(program)
 		switch {
 		case err == nil:
-		case os.Getenv("CI") != "":
+		case IsStrict():
 			t.Fatalf("%v: CI must install it, see .ci/install", err)
 		default:
 			t.Skipf("%v: install it to run this test", err)
@@ -29,7 +33,7 @@ func Need(t Skipper, programs ...string) {
 }
 
 // NeedPermission runs the probe command, which attempts a privileged action. If the probe fails, the test is skipped,
-// even in CI, with the message "not permitted to <to>". Call Need first for any program that the probe starts, or a
+// even in .ci/run, with the message "not permitted to <to>". Call Need first for any program that the probe starts, or a
 // missing program will be mistaken for a missing permission.
 func NeedPermission(t Skipper, to string, probe ...string) {
 	t.Helper()

@@ -14,11 +14,12 @@ type outcomeRecorder struct {
 func (rec *outcomeRecorder) Skipf(string, ...any)  { rec.outcome = "skips"; runtime.Goexit() }
 func (rec *outcomeRecorder) Fatalf(string, ...any) { rec.outcome = "fails"; runtime.Goexit() }
 
-func TestMissingProgramSkipsTestLocallyButFailsItInCI(t *testing.T) {
+func TestMissingProgramFailsTestOnlyInStrictMode(t *testing.T) {
+	t.Setenv("CI", "true")
 	for _, c := range []struct {
-		name          string
-		need          func(Skipper)
-		locally, inCI string
+		name              string
+		need              func(Skipper)
+		usually, ifStrict string
 	}{
 		{"installed", func(t Skipper) { Need(t, "sh") }, "runs", "runs"},
 		{"missing", func(t Skipper) { Need(t, "sh", "no-such-program") }, "skips", "fails"},
@@ -26,15 +27,15 @@ func TestMissingProgramSkipsTestLocallyButFailsItInCI(t *testing.T) {
 		{"forbidden", func(t Skipper) { NeedPermission(t, "succeed", "false") }, "skips", "skips"},
 		{"missing probe", func(t Skipper) { NeedPermission(t, "succeed", "no-such-program") }, "skips", "fails"},
 	} {
-		for ci, want := range map[string]string{"": c.locally, "1": c.inCI} {
-			t.Setenv("CI", ci)
+		for strict, want := range map[string]string{"": c.usually, "1": c.ifStrict} {
+			t.Setenv("DHTTEST_STRICT", strict)
 			rec, done := &outcomeRecorder{T: t, outcome: "runs"}, make(chan struct{})
 			go func() {
 				defer close(done)
 				c.need(rec)
 			}()
 			if <-done; rec.outcome != want {
-				t.Errorf("%s, CI=%q: the test %s, want: it %s", c.name, ci, rec.outcome, want)
+				t.Errorf("%s, DHTTEST_STRICT=%q: the test %s, want: it %s", c.name, strict, rec.outcome, want)
 			}
 		}
 	}

@@ -20,6 +20,7 @@ var (
 // Main is the body of a package's TestMain: it builds the binary, runs the tests and exits.
 func Main(m interface{ Run() int }) {
 	flag.Parse()
+	ClearEnvironment()
 	os.Exit(run(m))
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/term"
+	_ "pipelinedht/tests/cleanenv" // FakeEnv does not reach the Go client
 )
 
 // CLI is dht with some or all of its commands.

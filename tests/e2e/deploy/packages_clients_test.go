@@ -24,7 +24,7 @@ func needPythonBuildTools(t *testing.T) {
 	if exec.Command(debianPython, "-c", "import setuptools, wheel, venv, pip").Run() == nil {
 		return
 	}
-	if os.Getenv("CI") != "" {
+	if harness.IsStrict() {
 		t.Fatalf("%s lacks pip, setuptools, venv or wheel: CI must install them, see .ci/install", debianPython)
 	}
 	t.Skipf("%s lacks pip, setuptools, venv or wheel: install them to run this test", debianPython)

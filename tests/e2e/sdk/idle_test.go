@@ -16,7 +16,7 @@ func TestAsyncPythonClientReusesOnlyOpenConnections(t *testing.T) {
 	t.Parallel()
 	const debianPython = "/usr/bin/python3" // It has uvloop, and may not be the first in PATH.
 	harness.Need(t, debianPython)
-	if err := exec.Command(debianPython, "-c", "import uvloop").Run(); err != nil && os.Getenv("CI") == "" {
+	if err := exec.Command(debianPython, "-c", "import uvloop").Run(); err != nil && !harness.IsStrict() {
 		t.Skip("install python3-uvloop to run this test")
 	}
 	ca := harness.NewCA(t)

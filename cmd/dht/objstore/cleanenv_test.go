@@ -1,0 +1,3 @@
+package objstore_test
+
+import _ "pipelinedht/tests/cleanenv"

@@ -1,0 +1,3 @@
+package repository_test
+
+import _ "pipelinedht/tests/cleanenv"

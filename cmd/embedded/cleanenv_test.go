@@ -1,0 +1,3 @@
+package embedded_test
+
+import _ "pipelinedht/tests/cleanenv"

@@ -1,0 +1,3 @@
+package client_test
+
+import _ "pipelinedht/tests/cleanenv"
