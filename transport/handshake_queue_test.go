@@ -28,7 +28,7 @@ func TestQueuedHandshakesAlternateBetweenNewestAndOldestLiveClient(t *testing.T)
 		var order []string
 		l := recordingListener(&order)
 		l.clientQueue.enter()
-		for name := range strings.FieldsSeq("dead a b c d dead e") {
+		for name := range strings.FieldsSeq("dead a b c d dead dead e") {
 			near, far := net.Pipe()
 			go tls.Client(near, &tls.Config{ServerName: name}).Handshake()
 			go (&Accepted{Conn: far, listener: l}).ConnectionState()
