@@ -32,6 +32,7 @@ type attempt struct {
 	abort context.CancelCauseFunc
 
 	ticket      ticket
+	asksForMux  bool        // an HTTP request may ask the node for a multiplexed connection
 	sent        atomic.Bool // the request was given a connection, so it may have reached the node
 	isReceiving atomic.Bool // body data has arrived since the hedge last checked
 	nodeWasBusy bool        // the attempt timed out while the node was responding to other calls
@@ -174,7 +175,7 @@ func (a *attempt) wasAbandoned() bool {
 // responded to other calls is only busy, and is not marked.
 func (a *attempt) suspectIfUnresponsive(err error, waited time.Duration) {
 	a.nodeWasBusy = a.wasAbandoned() && a.node.hasServedWithin(min(waited/2, stallInterval))
-	_, isWrongConnection := errors.AsType[*wrongConnection](err)
+	_, isWrongConnection := err.(*wrongConnection)
 	if len(a.cluster.nodes()) < 2 || a.nodeWasBusy || isWrongConnection {
 		return
 	}
@@ -275,6 +276,9 @@ func (a *attempt) Read(p []byte) (int, error) {
 	}
 
 	n, err := a.body.Read(p)
+	if err == io.EOF && context.Cause(a.ctx) == io.EOF {
+		err = io.ErrUnexpectedEOF // net/http returns the cause, which must not look like the end of the response
+	}
 	if n > 0 {
 		a.node.recordActivity(nil, false)
 		a.isReceiving.Store(true)
@@ -284,5 +288,10 @@ func (a *attempt) Read(p []byte) (int, error) {
 
 func (a *attempt) Close() error {
 	a.end()
-	return a.body.Close()
+	err := a.body.Close()
+
+	// The connection is probably idle now.
+	a.node.sidePacer.wake(1)
+	a.node.pacer.wake(1)
+	return err
 }

@@ -28,6 +28,9 @@ const maxMuxGets = 64
 // batch is not atomic: each operation succeeds or fails on its own, as its record.Answer reports. TTLs are rounded up
 // to whole seconds.
 //
+// Most callers want [Client.BatchAll]. Batch sends nothing until you range over it, and a second range writes again. A
+// failed operation is not an error, so check each result's Status. Record.Version is not a condition: use [OpPut].
+//
 // An error ends the sequence. With ErrUnknown, operations that Batch has consumed without yielding a result may have
 // taken effect. With ErrNotDone, none of them has. A batch of only gets is retried like any read: if its node fails,
 // the remaining keys are read through another node.
@@ -100,6 +103,15 @@ var errCallerStopped = errors.New("the caller wants no more results")
 
 // sendBatch sends one request, and yields the results. It returns false if the sequence must end.
 func (s session) sendBatch(ctx context.Context, batch *batchRequest) bool {
+	err := s.sendSplitOrWhole(ctx, batch)
+	if err != nil && !errors.Is(err, errCallerStopped) {
+		batch.yield(record.Answer{}, err)
+	}
+	return err == nil
+}
+
+// sendWhole sends a request to one node, and yields the results. It returns the error that ends the sequence, if any.
+func (s session) sendWhole(ctx context.Context, batch *batchRequest) error {
 	var writeErr error // hidden from the retrier, because writes must not be retried once their response has begun
 	r := s.newRetrier(&batch.call)
 	err := r.run(ctx, func(_ context.Context, a *attempt) error {
@@ -121,12 +133,7 @@ func (s session) sendBatch(ctx context.Context, batch *batchRequest) bool {
 		}
 		return err
 	})
-
-	err = cmp.Or(err, writeErr)
-	if err != nil && !errors.Is(err, errCallerStopped) {
-		batch.yield(record.Answer{}, err)
-	}
-	return err == nil
+	return cmp.Or(err, writeErr)
 }
 
 // resultReaders pools the read buffers of yieldResults. A result that fits in the buffer is parsed in place.

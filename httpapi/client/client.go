@@ -23,7 +23,7 @@ type Client struct {
 	// minutes.
 	RetryAllWrites bool
 	// DisableMerging turns off multiplexing and the concurrency limiter. Each call in flight then uses its own HTTP
-	// connection, and calls do not queue in the Client when a node is overloaded. Regardless of this setting, a call
+	// connection, and calls queue in the Client only while connections are opened. Regardless of this setting, a call
 	// whose context has an httptrace.ClientTrace is never multiplexed.
 	DisableMerging bool
 
@@ -77,7 +77,7 @@ func (c *Client) TLS() *tls.Config {
 	if c.cluster.home.scheme != "https" {
 		return nil
 	}
-	return c.cluster.pool.transport.TLSClientConfig.Clone()
+	return withSessionCache(c.cluster.pool.transport.TLSClientConfig, nil)
 }
 
 // At returns a Client with the same settings that talks only to the node at address, which should be an address that
@@ -131,5 +131,6 @@ func isLoopback(address string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// Close closes idle connections and stops background probes. The Client remains usable.
+// Close closes idle connections and stops background probes. The Client remains usable, so open watches and locks
+// continue: cancel their contexts, and call Unlock.
 func (c *Client) Close() { c.cluster.pool.close() }

@@ -27,7 +27,7 @@ type cluster struct {
 
 	id            atomic.Pointer[string]    // the cluster's ID; nil until known
 	layout        atomic.Pointer[layout]    // nil until the partition map has been read
-	levelMu       chan struct{}             // a cancellable mutex, held by readLevel
+	levelGate     gate                      // held by readLevel
 	keyRejectedAt atomic.Pointer[time.Time] // when fetchTryingKey last found idempotency keys unsupported
 
 	hedges         chan struct{}             // semaphore that limits concurrent hedged calls
@@ -35,13 +35,18 @@ type cluster struct {
 	hasRebalanced  atomic.Bool
 	leftSlowNodeAt atomic.Pointer[time.Time] // when a call last switched away from a slow node
 
-	forwarded   atomic.Int32 // calls without a direct route since the last refreshRoutes
-	lastRefresh time.Time    // when the routes were last refreshed; used only by refreshRoutes
+	forwarded      atomic.Int32  // calls without a direct route since the last refreshRoutes
+	nextRefresh    time.Time     // when the routes may be refreshed again; used only by refreshRoutes
+	refreshBackoff time.Duration // the wait after the last refresh if that was incomplete, and otherwise 0
+
+	batches batchHistory
+	updates updateTurns
 }
 
 func newCluster(nodes ...*node) *cluster {
-	c := &cluster{pool: nodes[0].pool, home: nodes[0], levelMu: make(chan struct{}, 1), hedges: make(chan struct{}, maxHedgedCalls)}
+	c := &cluster{pool: nodes[0].pool, home: nodes[0], hedges: make(chan struct{}, maxHedgedCalls)}
 	c.rotation.Store(&nodes)
+	c.updates.byKey = make(map[string]*keyTurns)
 	return c
 }
 
@@ -122,7 +127,7 @@ func (s session) findCluster(ctx context.Context) (err error) {
 
 	var ids []string
 	var members []*node // nodes that did not report having left
-	for found := range s.probeInOrder(ctx) {
+	for found := range s.probeInOrder(ctx, known) {
 		err = found.err
 		if known == nil && err == nil {
 			c.turnTo(found.node)
@@ -134,6 +139,9 @@ func (s session) findCluster(ctx context.Context) (err error) {
 		if !hasCode(err, errcode.LeftCluster) {
 			members = append(members, found.node)
 		}
+	}
+	if c.id.Load() != known {
+		return nil // another call has found the cluster
 	}
 	if known == nil && len(members) > 0 {
 		c.turnTo(members[0])
@@ -163,8 +171,9 @@ type readiness struct {
 
 // probeInOrder yields the readiness of each node. Like Happy Eyeballs (RFC 8305), it probes the next node as soon as
 // the previous probe has finished or is late. Once all nodes have been asked, it cancels the late probes if any node
-// has responded. Otherwise it keeps waiting, since the whole network may be slow.
-func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
+// has responded. Otherwise it keeps waiting, since the whole network may be slow. It also stops waiting for a late
+// probe once another call has replaced the known cluster ID.
+func (s session) probeInOrder(ctx context.Context, known *string) iter.Seq[readiness] {
 	return func(yield func(readiness) bool) {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(errAnswered)
@@ -194,6 +203,9 @@ func (s session) probeInOrder(ctx context.Context) iter.Seq[readiness] {
 					return
 				}
 			case <-time.After(lateAfter):
+				if s.cluster.id.Load() != known {
+					return
+				}
 				if asked < len(nodes) {
 					nodes[asked].suspect()
 				}

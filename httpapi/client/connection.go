@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"time"
@@ -18,7 +19,7 @@ import (
 //
 //	request                                  limiter   connection
 //	for one key, with a small body           yes       multiplexed if that is open, otherwise HTTP
-//	a batch of a few gets                    no        as for one key
+//	a batch of a few gets                    own       as for one key
 //	a transaction of few writes, no gets     yes       as for one key
 //	a transaction of few reads, no writes    yes       as for one key
 //	another small transaction                yes       HTTP
@@ -30,10 +31,11 @@ import (
 type connectionKind uint8
 
 const (
-	anyConnection  connectionKind = iota
-	openConnection                // only a connection that is already open
-	httpConnection                // any connection except the multiplexed one
-	newConnection                 // a fresh connection, which a load balancer may route to another node
+	anyConnection       connectionKind = iota
+	openConnection                     // only a connection that is already open
+	openOrNewConnection                // like anyConnection, after openConnection has failed
+	httpConnection                     // any connection except the multiplexed one
+	newConnection                      // a fresh connection, which a load balancer may route to another node
 )
 
 // wrongConnection is the error of an attempt that had no effect, and may succeed on another connection to the same
@@ -57,8 +59,8 @@ func wrongConnectionOf(err error) *wrongConnection {
 
 var (
 	errNotMuxed        = &wrongConnection{"the request was not merged", httpConnection}
-	errNeedsConnection = &wrongConnection{"there is no idle connection", httpConnection}
-	errMuxIsOpen       = &wrongConnection{"a shared connection has opened", anyConnection}
+	errNeedsConnection = &wrongConnection{"there is no idle connection", openOrNewConnection}
+	errMuxUnavailable  = &wrongConnection{"the multiplexed connection takes no more requests", anyConnection}
 	errClosed          = &wrongConnection{"the node has closed the connection", anyConnection}
 )
 
@@ -80,24 +82,19 @@ func (c *call) canMux() bool {
 // status.
 func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 	n := a.node
-	a.ticket = ticket{timeout: effectiveTimeout(a.ctx, a.timeout), fastest: n.roundTrip.get()}
+	a.ticket = ticket{waiter: waiter{timeout: effectiveTimeout(a.ctx, a.timeout)}, fastest: n.roundTrip.get()}
 	if a.disableMux || !a.call.isShort() || a.call.isLockRenewal || a.via == newConnection || a.ctx.Err() != nil {
-		// Pace the dials of readiness probes, because each of a new Client's concurrent calls may send one.
-		return a.sendHTTP(fields, &dialPacer{isPaced: a.call.path == readyPath && a.mayFailOver && !a.disableMux})
+		return a.sendPaced(fields, false)
+	}
+
+	if a.call.isFewGets {
+		return a.sendFewGets(fields)
 	}
 
 	keys := a.call.txnKeys
 	if keys == nil {
 		keys = []string{a.call.key()}
 	}
-	// Batches of gets bypass the limiter. hotKeys counts them all under the empty key, so they would share one limiter,
-	// in which batches waiting for a locked key would block the others.
-	if a.call.isFewGets {
-		overlaps := n.hotKeys.add(keys, 1)
-		defer n.hotKeys.add(keys, -1)
-		return a.sendShort(fields, overlaps)
-	}
-
 	w := cmp.Or(n.hotKeys.limiterFor(keys), &n.limiter)
 	if err := w.enter(a.ctx, &a.ticket); err != nil {
 		return nil, err
@@ -117,6 +114,23 @@ func (a *attempt) roundTrip(fields []field) (*http.Response, error) {
 	return resp, err
 }
 
+// sendFewGets implements roundTrip for a short batch of gets. hotKeys does not track the keys of batches, so a timeout may
+// only mean that one key is locked. Batches therefore have their own limiter, which only late responses reduce.
+func (a *attempt) sendFewGets(fields []field) (*http.Response, error) {
+	w := &a.node.batchLimiter
+	if err := w.enter(a.ctx, &a.ticket); err != nil {
+		return nil, err
+	}
+
+	resp, err := a.sendShort(fields, a.ticket.ahead > 0)
+	signal := signalNone
+	if err == nil {
+		signal = signalResponse
+	}
+	w.leave(&a.ticket, signal)
+	return resp, err
+}
+
 // sendShort sends a short call, on the multiplexed connection if possible. overlaps says that other calls are in
 // flight, which makes it worth opening that connection.
 func (a *attempt) sendShort(fields []field, overlaps bool) (*http.Response, error) {
@@ -124,33 +138,99 @@ func (a *attempt) sendShort(fields []field, overlaps bool) (*http.Response, erro
 	canMux := a.call.canMux() && httptrace.ContextClientTrace(a.ctx) == nil
 	mayMux := canMux && a.via != httpConnection
 	l := &a.node.link
-	mux := l.muxConn()
-	if mayMux && mux != nil && (a.node.isNear() || mux.fitsFarLink()) {
-		resp, err := mux.roundTrip(a.ctx, a.call, fields, &a.sent)
-		if err != nil && !a.call.isWrite() && a.ctx.Err() == nil {
-			err = errNotMuxed // retry the read over HTTP, as net/http does after a broken connection
-		}
-		return resp, err
+	if mux := l.available(); mayMux && mux != nil && (a.node.isNear() || mux.fitsFarLink()) {
+		return a.sendMuxed(mux, fields)
 	}
 
-	asks := canMux && overlaps && l.shouldAsk()
-	if asks {
-		fields = append(fields, field{"Connection", frame.Option})
-	}
-	resp, err := a.sendHTTP(fields, &dialPacer{isPaced: true, prefersMux: mayMux && mux == nil})
-	if asks && err == nil {
-		l.learn(a.node, resp)
+	a.asksForMux = canMux && (overlaps || a.asksForMux)
+	return a.sendPaced(fields, mayMux)
+}
+
+func (a *attempt) sendMuxed(mux *muxConn, fields []field) (*http.Response, error) {
+	resp, err := mux.roundTrip(a.ctx, a.call, fields, &a.sent)
+	if err != nil && err != errMuxUnavailable && !a.call.isWrite() && a.ctx.Err() == nil {
+		err = errNotMuxed // retry the read over HTTP, as net/http does after a broken connection
 	}
 	return resp, err
 }
 
+// dialRule says whether a request that finds no idle connection may dial. The zero value always allows it.
+type dialRule struct {
+	isForbidden bool
+	pacer       *dialPacer
+}
+
+type dialRuleKey struct{}
+
+func (r dialRule) dial(ctx context.Context, dial dialFunc, network, address string) (net.Conn, error) {
+	switch {
+	case r.isForbidden:
+		return nil, errNeedsConnection
+	case r.pacer != nil:
+		return r.pacer.dial(ctx, dial, network, address)
+	}
+	return dial(ctx, network, address)
+}
+
+func (a *attempt) dialRule() dialRule {
+	switch {
+	case a.via == openConnection:
+		return dialRule{isForbidden: true}
+	case a.call.isLockRenewal || a.via == newConnection:
+		return dialRule{}
+	case a.call.isLongPoll() || a.call.isWatch || !a.call.isForAnyNode():
+		return dialRule{pacer: &a.node.sidePacer}
+	}
+	return dialRule{pacer: &a.node.pacer}
+}
+
+// sendPaced sends a request on the first connection that it can get: an idle one, a new one or, with mayMux, the
+// multiplexed one.
+func (a *attempt) sendPaced(fields []field, mayMux bool) (*http.Response, error) {
+	rule := a.dialRule()
+	if rule.pacer == nil {
+		return a.sendHTTP(fields, rule)
+	}
+
+	w := newWaiter(a.ctx, a.timeout)
+	err := rule.pacer.awaitEarlierCalls(a.ctx, w)
+	for isDelayed := w.woken != nil; err == nil; isDelayed = true {
+		if mux := a.node.link.available(); isDelayed && mayMux && mux != nil {
+			rule.wakeNext()
+			return a.sendMuxed(mux, fields)
+		}
+
+		// Each of a new Client's concurrent calls sends a readiness probe, so a queue of probes announces many calls.
+		a.asksForMux = a.asksForMux || (isDelayed && a.call.path == readyPath && !a.disableMux)
+
+		var resp *http.Response
+		if resp, err = a.sendHTTP(fields, rule); err != errNoTurn {
+			if !a.sent.Load() {
+				rule.wakeNext()
+			}
+			return resp, err
+		}
+		err = rule.pacer.await(a.ctx, w)
+	}
+	return nil, err
+}
+
+// wakeNext is called when a request has stopped looking for a connection. See dialPacer.await.
+func (r dialRule) wakeNext() {
+	if r.pacer != nil {
+		r.pacer.wake(1)
+	}
+}
+
 // sendHTTP sends a request with net/http.
-func (a *attempt) sendHTTP(fields []field, pacer *dialPacer) (*http.Response, error) {
+func (a *attempt) sendHTTP(fields []field, rule dialRule) (*http.Response, error) {
 	p := a.cluster.pool
-	pacer.attempt = a
 	var use connUse
 	defer p.handoffs.release(&use)
-	ctx := p.handoffs.trace(context.WithValue(a.ctx, dialPacerKey{}, pacer), &use, &a.sent)
+	ctx := p.handoffs.trace(context.WithValue(a.ctx, dialRuleKey{}, rule), &use, func() {
+		a.sent.Store(true)
+		rule.wakeNext()
+	})
 
 	req, err := http.NewRequestWithContext(ctx, a.call.method, a.node.url(a.call.uri()), bytes.NewReader(a.call.body))
 	if err != nil { // err quotes the URL, whose password may be a token
@@ -158,6 +238,10 @@ func (a *attempt) sendHTTP(fields []field, pacer *dialPacer) (*http.Response, er
 	}
 	for _, f := range fields {
 		req.Header[f.name] = append(req.Header[f.name], f.value)
+	}
+	asks := a.asksForMux && a.node.link.shouldAsk()
+	if asks {
+		req.Header.Set("Connection", frame.Option)
 	}
 
 	// A node never redirects.
@@ -167,17 +251,22 @@ func (a *attempt) sendHTTP(fields []field, pacer *dialPacer) (*http.Response, er
 	}
 	resp, err := sender.Do(req)
 	if err == nil {
+		if asks {
+			a.node.link.learn(a.node, resp)
+		}
 		return resp, nil
 	}
 
+	// A *url.Error adds the method and the URL, which Error already has. Look no deeper, because err may be the
+	// context's cause, and so the error of another call.
+	err = errors.Unwrap(err)
 	if use.wasClosed && a.ctx.Err() == nil {
 		err = errClosed
 	}
-	if wrong, ok := errors.AsType[*wrongConnection](err); ok {
+	if _, isWrong := err.(*wrongConnection); isWrong || err == errNoTurn {
 		a.sent.Store(false) // net/http moves a write to another connection only if it has sent nothing
-		return nil, wrong
 	}
-	return nil, errors.Unwrap(err) // a *url.Error adds the method and the URL, which Error already has
+	return nil, err
 }
 
 // effectiveTimeout returns timeout or the time until ctx's deadline, whichever is shorter.

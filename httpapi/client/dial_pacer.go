@@ -1,93 +1,220 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
+	"slices"
 	"sync"
 	"time"
 )
 
+// net/http dials for every request that finds no idle connection, and closes the connection of a request that times
+// out. A TLS handshake costs as much as dozens of requests, so the slower a node became, the more work it would get, and
+// it would never catch up. So a dial needs a turn, and only a few turns exist. A call that finds neither an idle
+// connection nor a turn waits in a queue, and tries again when either may be available.
+
 const (
-	// maxDials limits the concurrent handshakes that short calls start with one node.
-	maxDials = 16
-	// maxFarWait limits how long a call waits for its turn to dial a node that seems distant. In a busy process, even a
-	// nearby node seems distant at first.
-	maxFarWait = time.Second
+	// nearDials is the initial number of turns for a nearby node, which performs its handshakes one at a time anyway.
+	nearDials = 4
+	// farDials is the initial number of turns for a distant node, where a handshake is mostly network delay.
+	farDials = idleConnections
+	// dialGrowth is how many turns a prompt handshake adds while calls are waiting. A delayed handshake removes one. This
+	// finds the right number for a distant node behind a nearby TCP proxy, and for a distant node that is overloaded.
+	dialGrowth = 3
+	// maxPromptHandshake is the longest handshake, apart from the known network delay, that can count as prompt. When many
+	// clients connect at once, even their first handshakes are delayed.
+	maxPromptHandshake = 200 * time.Millisecond
+	// slowFirstConnect is how long the first TCP connect may take before the node is assumed to be distant.
+	slowFirstConnect = 5 * farRoundTrip
 )
 
-// dialPacer limits concurrent dials for short calls. net/http dials for every request that finds no idle connection,
-// and finishes the dial even if the request has ended. A TLS handshake costs a node as much as ten requests, so the
-// slower a node became, the more handshakes it would receive. A call that is waiting for its turn to dial still uses
-// any connection that becomes idle.
-//
-// Long polls and watches are not paced, because each needs its own connection. A handshake with a distant node is
-// mostly network delay, so unless that node is overloaded, a call waits for only a small part of its timeout and then
-// dials anyway.
+// errNoTurn means that a request was not sent, because there was no idle connection and it was not allowed to dial.
+var errNoTurn = errors.New("too many connections are being opened")
+
+// dialPacer limits the concurrent dials to one node.
 type dialPacer struct {
-	attempt    *attempt
-	isPaced    bool
-	prefersMux bool // the call uses HTTP only because no multiplexed connection was open
+	node    *node
+	fastest minimum // the shortest successful turn
+
+	mu         sync.Mutex
+	turns      []*dialTurn // the dials that count towards the limit, oldest first
+	extraTurns int         // correction of the initial number of turns; may be negative
+	lastTurn   time.Time   // when the last turn was taken
+	// connectsHang is set while TCP connects get no response. Those cost the node nothing, so up to farDials calls may
+	// try. If the node is unreachable, they then fail together instead of a few at a time.
+	connectsHang bool
+	queue        waitQueue
+	missedWake   bool // a wake-up found the queue empty, so the next call tries again instead of waiting
 }
 
-type dialPacerKey struct{}
+// dialTurn is the permission for one dial. It lasts until the node has done the expensive part of the handshake.
+type dialTurn struct {
+	start       time.Time
+	isTentative bool // granted only because of connectsHang
+	isConnected bool
+}
 
-// dial opens a connection. A paced call first waits for one of the node's maxDials handshake slots. A nil dialPacer
-// dials immediately.
+// awaitEarlierCalls queues the call if other calls are waiting, so that it cannot take the connection that they wait for.
+func (p *dialPacer) awaitEarlierCalls(ctx context.Context, w *waiter) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.queue.len() == 0 {
+		return nil
+	}
+	return p.queue.wait(ctx, &p.mu, w)
+}
+
+// await waits, after errNoTurn, until a connection or a turn may be available. Unless the call then gets errNoTurn again,
+// it must wake the next call, because more may be available.
+func (p *dialPacer) await(ctx context.Context, w *waiter) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.missedWake {
+		p.missedWake = false
+		return nil
+	}
+	return p.queue.wait(ctx, &p.mu, w)
+}
+
+// isCongested reports whether a call has been waiting for a connection for a long time.
+func (p *dialPacer) isCongested() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.queue.len() > 0 && time.Since(p.queue.oldest().since) > maxPromptHandshake
+}
+
+// wake lets up to the given number of waiting calls try again.
+func (p *dialPacer) wake(calls int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.wakeLocked(calls)
+}
+
+func (p *dialPacer) wakeLocked(calls int) {
+	p.missedWake = p.missedWake || calls > p.queue.len()
+	for range min(calls, p.queue.len()) {
+		p.queue.wake(p.queue.next(time.Now()))
+	}
+}
+
+// dial opens a connection, or fails with errNoTurn.
 func (p *dialPacer) dial(ctx context.Context, dial dialFunc, network, address string) (net.Conn, error) {
-	if p != nil && p.attempt.via == openConnection {
-		return nil, errNeedsConnection
-	}
-	if p == nil || !p.isPaced {
-		return dial(ctx, network, address)
+	turn := p.takeTurn()
+	if turn == nil {
+		return nil, errNoTurn
 	}
 
-	n := p.attempt.node
-	hasTurn := p.awaitTurn(min(p.attempt.ticket.timeout/8, maxFarWait))
-	if !hasTurn && (n.isNear() || n.limiter.isReduced()) {
-		hasTurn = p.awaitTurn(connectTimeout) // handshakes that hang must not hold up a caller for ever
-	}
-	switch {
-	case hasTurn:
-		return p.dialInTurn(ctx, dial, network, address)
-	case p.attempt.ctx.Err() != nil:
-		return nil, context.Cause(p.attempt.ctx)
-	}
-	return dial(ctx, network, address)
-}
-
-// awaitTurn waits up to timeout for a turn to dial, and reports whether it got one.
-func (p *dialPacer) awaitTurn(timeout time.Duration) bool {
-	select {
-	case p.attempt.node.dials <- struct{}{}:
-		return true
-	case <-p.attempt.ctx.Done():
-	case <-time.After(timeout):
-	}
-	return false
-}
-
-func (p *dialPacer) dialInTurn(ctx context.Context, dial dialFunc, network, address string) (net.Conn, error) {
-	n := p.attempt.node
-	endTurn := sync.OnceFunc(func() { <-n.dials })
-	if p.prefersMux && n.link.muxConn() != nil {
-		endTurn()
-		return nil, errMuxIsOpen
-	}
-
-	start := time.Now()
 	conn, err := dial(ctx, network, address)
-	if err == nil {
-		n.dialTime.observe(time.Since(start))
+	if err != nil {
+		p.release(turn)
+		return nil, err
 	}
+	p.node.dialTime.observe(cmp.Or(socketRoundTrip(conn), time.Since(turn.start)))
+	p.recordConnect(turn)
 
 	_, isSecured := conn.(*tls.Conn)
-	if err != nil || isSecured || n.scheme != "https" {
-		endTurn()
-		return conn, err
+	switch {
+	case isSecured || p.node.scheme != "https":
+		p.complete(turn)
+		return conn, nil
+	case turn.isTentative && p.node.isNear():
+		_ = conn.Close()
+		p.release(turn)
+		return nil, errNoTurn
 	}
-	time.AfterFunc(connectTimeout, endTurn)
-	return &handshakingConn{conn, endTurn}, nil
+	return &handshakingConn{conn, sync.OnceFunc(func() { p.complete(turn) })}, nil
+}
+
+func (p *dialPacer) limitLocked() int {
+	if p.node.dialTime.get() == 0 || p.node.isNear() {
+		return max(nearDials+p.extraTurns, 1)
+	}
+	return farDials + p.extraTurns
+}
+
+func (p *dialPacer) freeTurnsLocked() int {
+	if p.connectsHang {
+		return farDials - len(p.turns)
+	}
+	return p.limitLocked() - len(p.turns)
+}
+
+// takeTurn returns a new turn, or nil if none is free.
+func (p *dialPacer) takeTurn() *dialTurn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.lastTurn) >= resetAfter {
+		p.extraTurns = 0
+	}
+	if p.freeTurnsLocked() <= 0 {
+		return nil
+	}
+
+	turn := &dialTurn{start: time.Now(), isTentative: len(p.turns) >= p.limitLocked()}
+	p.turns = append(p.turns, turn)
+	p.lastTurn = turn.start
+	p.wakeLocked(min(p.freeTurnsLocked(), 1))
+
+	if p.node.dialTime.get() == 0 {
+		afterRunning(slowFirstConnect, func() { p.checkConnect(turn) })
+	}
+	afterRunning(probeAfter, func() { // a hung dial continues, but loses its turn
+		p.checkConnect(turn)
+		p.release(turn)
+	})
+	return turn
+}
+
+func (p *dialPacer) checkConnect(turn *dialTurn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !turn.isConnected && !turn.isTentative && slices.Contains(p.turns, turn) {
+		p.connectsHang = true
+		p.wakeLocked(p.freeTurnsLocked())
+	}
+}
+
+func (p *dialPacer) recordConnect(turn *dialTurn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	turn.isConnected = true
+	p.connectsHang = false
+	p.wakeLocked(p.freeTurnsLocked()) // the node may have turned out to be distant
+}
+
+// release ends the turn of a dial that has not succeeded.
+func (p *dialPacer) release(turn *dialTurn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.Index(p.turns, turn); i >= 0 {
+		p.endTurnsLocked(i, i+1)
+	}
+}
+
+// complete ends the turn of a dial that the node has responded to, and adjusts the number of turns. Earlier dials lose
+// their turns too: they were overtaken, so a load balancer may have sent them to a frozen node.
+func (p *dialPacer) complete(turn *dialTurn) {
+	took := time.Since(turn.start)
+	p.fastest.observe(took)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	isPrompt := took <= min(p.fastest.get()*3/2, 2*p.node.dialTime.get()+maxPromptHandshake)
+	switch {
+	case isPrompt && p.queue.len() > 0 && p.limitLocked() < farDials:
+		p.extraTurns += dialGrowth
+	case !isPrompt && p.limitLocked() > 1:
+		p.extraTurns--
+	}
+	p.endTurnsLocked(0, slices.Index(p.turns, turn)+1)
+}
+
+func (p *dialPacer) endTurnsLocked(from, to int) {
+	p.turns = slices.Delete(p.turns, from, to)
+	p.wakeLocked(p.freeTurnsLocked())
 }
 
 // handshakingConn ends a dial's turn when the first bytes arrive. By then, the node has done the expensive part of the

@@ -69,9 +69,32 @@ func (s session) useMembers(l *layout) {
 // refreshMembers updates a forked session's nodes from the current node's partition map. On error, it keeps the known
 // addresses.
 func (s session) refreshMembers(ctx context.Context) {
-	if l, err := s.currentNode().readLayout(ctx, time.Second); err == nil {
+	if l, err := s.currentNode().readMembers(ctx); err == nil {
 		s.useMembers(l)
 	}
+}
+
+// readMembers returns a recent partition map of the session's node. All watches of a Client reconnect together, and a map
+// costs far more than a watch request, so they share one.
+func (s session) readMembers(ctx context.Context) (*layout, error) {
+	const timeout, maxAge = time.Second, time.Second
+	n, w := s.node, newWaiter(ctx, timeout)
+	waitCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if err := n.membersGate.enter(waitCtx, w); err != nil {
+		return nil, err
+	}
+	defer n.membersGate.leave()
+
+	// Without a matching ID, a map from before this call could belong to the node's previous cluster.
+	l := n.lastMembers
+	if l != nil && time.Since(l.read) < maxAge && (l.cluster == s.clusterID || (s.clusterID == anyCluster && l.read.After(w.since))) {
+		return l, nil
+	}
+
+	l, err := s.readLayout(ctx, timeout)
+	n.lastMembers = l
+	return l, err
 }
 
 // recordProgress resets the retry state of a long-running operation. After a failure it also rereads the partition map,

@@ -12,7 +12,8 @@
 // # Failover
 //
 // One address is enough, because any node serves every key. Given several, a [Client] fails over to the next node when
-// one fails. It also learns the primaries and sends requests directly to them, which saves a hop.
+// one fails. It also learns the primaries and sends requests directly to them, which saves a hop. A nearly idle
+// Client does that for the keys of a short batch of gets, too.
 //
 // The Client detects an unresponsive node within seconds, even during a watch or a wait. Requests that are safe to
 // retry then move to another node, and new requests avoid the unresponsive node. If a request's context ends before the
@@ -52,8 +53,8 @@ package client
 //	cluster     Knows the cluster's ID and partition map (cluster.go, layout.go), picks a node (routes.go, balance.go),
 //	            and retries failed or slow calls (retry.go, hedge.go).
 //	node        One address, with its health and latency (node.go) and concurrency limiters (limiter.go, hot_keys.go).
-//	connection  One attempt (attempt.go), multiplexed or over HTTP (connection.go). An attempt ends as not sent, with an
-//	            unknown outcome, or with a response.
+//	connection  One attempt (attempt.go), multiplexed or over HTTP (connection.go, dial_pacer.go). An attempt ends as
+//	            not sent, with an unknown outcome, or with a response.
 //
 // Some operations also resend outside the retry loop. idempotency.go does so when the nodes reject an idempotency key
 // or have moved to another cluster. Lock, Wait and Update loop until they have a result.
@@ -64,3 +65,4 @@ package client
 //   2. No attempt is cancelled to save time for another.
 //   3. Waiting for a locked key does not count as overload, and a lock's renewal never queues.
 //   4. A short-lived program opens one connection, and an idle Client sends nothing.
+//   5. An overload ends with its cause: few handshakes run at once, and queues prefer calls that can still finish.

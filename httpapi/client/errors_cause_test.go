@@ -16,7 +16,7 @@ import (
 func TestCancelledWriteMatchesItsCauseButNotAnotherCallsOutcome(t *testing.T) {
 	for _, other := range []error{
 		&CheckError{err: &Error{Status: http.StatusPreconditionFailed}},
-		badArgument("Put", "bad"), wrongClusterError("Put"), ErrCondition,
+		badArgument("Put", "bad"), wrongClusterError("Put"), ErrCondition, &Error{Err: errClosed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancelCause(t.Context())
@@ -82,4 +82,26 @@ func TestFailedRestoreReportsEarlierUnknownWrites(t *testing.T) {
 			}
 		})
 	}
+}
+
+// net/http returns the cause from the body's Read, where io.EOF would look like the end of the response.
+func TestListingCancelledWithEOFDoesNotLookComplete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := NewPipeNetwork(t)
+		c := network.Client(network.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", ndjson)
+			io.WriteString(w, `{"key":"a"}`+"\n")
+			http.NewResponseController(w).Flush()
+			time.Sleep(time.Minute)
+		})))
+
+		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, io.EOF)
+		defer cancel()
+		var err error
+		for _, err = range c.List(ctx, Listing{}) {
+		}
+		if err == nil {
+			t.Error("the truncated listing ended without an error")
+		}
+	})
 }

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/http/httptrace"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -30,14 +29,14 @@ type connUse struct {
 func newHandoffs() *handoffs { return &handoffs{released: make(map[net.Conn]chan struct{})} }
 
 // trace returns a context that makes a request acquire its connection before writing. The caller must call release when
-// the request returns. sent is set once the request may reach the node.
-func (h *handoffs) trace(ctx context.Context, use *connUse, sent *atomic.Bool) context.Context {
+// the request returns. onSend is called when the request may reach the node.
+func (h *handoffs) trace(ctx context.Context, use *connUse, onSend func()) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { h.release(use) }, // net/http may try several connections
 		GotConn: func(got httptrace.GotConnInfo) {
 			h.acquire(use, got)
 			if !use.wasClosed {
-				sent.Store(true)
+				onSend()
 			}
 		},
 	})

@@ -161,7 +161,8 @@ func (r *retrier) runHedge(ctx context.Context, a *attempt, delay time.Duration,
 func (r *retrier) isWorthHedging(a *attempt, waited time.Duration) bool {
 	n := r.otherNode()
 	isQueued := a.node.hotKeys.limiterFor(a.call.txnKeys) != nil && a.node.hasServedWithin(waited/2)
-	return !n.limiter.isOverloaded() && !isQueued && (!r.awaits(n) || waited >= probeAfter)
+	isOverloaded := n.limiter.isOverloaded() || (!r.awaits(n) && n.pacer.isCongested())
+	return !isOverloaded && !isQueued && (!r.awaits(n) || waited >= probeAfter)
 }
 
 func (r *retrier) releaseHedgeSlot(hasWon bool) {

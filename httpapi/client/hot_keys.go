@@ -16,11 +16,18 @@ const hotKeyCalls = 4
 type hotKeys struct {
 	mu    sync.Mutex
 	byKey map[string]keyLoad
+	calls int // calls in flight, for any keys
 }
 
 type keyLoad struct {
 	calls   int      // calls in flight, excluding those queued in a limiter
 	limiter *limiter // nil unless the key is hot; it stays hot until calls is 0
+}
+
+func (h *hotKeys) inFlight() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.calls
 }
 
 // limiterFor returns the limiter of the first hot key in keys, or nil.
@@ -40,6 +47,7 @@ func (h *hotKeys) limiterFor(keys []string) *limiter {
 func (h *hotKeys) add(keys []string, calls int) (isHot bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.calls += calls
 	for _, key := range keys {
 		load := h.byKey[key]
 		load.calls += calls

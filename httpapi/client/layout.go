@@ -29,6 +29,8 @@ type member struct {
 	// usable is true if the node has accepted a probe with this Client's token. Behind a proxy or NAT, it may be false
 	// for all members.
 	usable atomic.Bool
+	// avoided is the member's node while calls for its keys are being sent through other nodes, and otherwise nil.
+	avoided atomic.Pointer[node]
 }
 
 // readLayout reads the partition map from the session's node. If the session has no fixed node, it tries each address

@@ -90,12 +90,10 @@ func (s session) requireLevel(ctx context.Context, write *call) (*layout, error)
 // readLevel reads and caches the partition map. Concurrent callers share one request.
 func (s session) readLevel(ctx context.Context, timeout time.Duration) (*layout, error) {
 	const request = "GET " + ringPath
-	select {
-	case s.cluster.levelMu <- struct{}{}:
-		defer func() { <-s.cluster.levelMu }()
-	case <-ctx.Done():
-		return nil, &Error{Request: request, Err: context.Cause(ctx)}
+	if err := s.cluster.levelGate.enter(ctx, newWaiter(ctx, noTimeout)); err != nil {
+		return nil, &Error{Request: request, Err: err}
 	}
+	defer s.cluster.levelGate.leave()
 
 	l := s.knownLevel()
 	if l != nil && l.cluster != "" {

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"container/list"
 	"context"
 	"sync"
 	"time"
@@ -43,7 +42,7 @@ type limiter struct {
 	mu            sync.Mutex
 	limit         int
 	inFlight      int
-	queue         list.List     // waiting *ticket values, oldest first; empty unless the limit is reached
+	queue         waitQueue     // empty unless the limit is reached
 	baseline      time.Duration // latency without queueing: decaying maximum over calls that had few others ahead
 	lastResponse  time.Time
 	wasLate       bool // the last response was late
@@ -53,43 +52,28 @@ type limiter struct {
 
 // ticket is one call's state in a limiter.
 type ticket struct {
+	waiter                // since is reset on admission
 	fastest time.Duration // the shortest round trip seen to the node
-	timeout time.Duration // how long the caller waits for this attempt
-	since   time.Time     // when the call was queued; reset on admission
-	ahead   int           // number of calls in flight at admission
-
-	queued   *list.Element // nil unless the call is in limiter.queue
-	admitted chan struct{} // closed on admission; nil if the call never queued
+	ahead   int           // number of other calls in flight at admission
 }
 
 // enter waits until the call is admitted. If it returns nil, the caller must call leave.
 func (w *limiter) enter(ctx context.Context, t *ticket) error {
 	t.since = time.Now()
 	w.mu.Lock()
-	w.resetIfRecoveredLocked(t.since)
-	if w.inFlight < w.limit {
-		w.addLocked(t)
-		w.mu.Unlock()
-		return nil
-	}
-	t.admitted = make(chan struct{})
-	t.queued = w.queue.PushBack(t)
-	w.armStallTimerLocked()
-	w.mu.Unlock()
-
-	select {
-	case <-t.admitted:
-		return nil
-	case <-ctx.Done():
-	}
-
-	w.mu.Lock()
 	defer w.mu.Unlock()
-	if t.queued == nil { // it was admitted meanwhile
-		return nil
+	w.resetIfRecoveredLocked(t.since)
+
+	if w.inFlight < w.limit {
+		w.inFlight++
+	} else {
+		w.armStallTimerLocked()
+		if err := w.queue.wait(ctx, &w.mu, &t.waiter); err != nil {
+			return err
+		}
 	}
-	w.queue.Remove(t.queued)
-	return context.Cause(ctx)
+	t.ahead = w.inFlight - 1
+	return nil
 }
 
 // loadSignal is what a finished call indicates about its node's load.
@@ -131,7 +115,7 @@ func (w *limiter) recordResponseLocked(t *ticket, took time.Duration, now time.T
 	w.wasLate = delay > slack/2
 
 	isFar := took < 2*t.fastest
-	hasHeldBack := t.admitted != nil || w.queue.Len() > 0
+	hasHeldBack := t.woken != nil || w.queue.len() > 0
 	needsMore := w.limit < initialLimit || (hasHeldBack && isFar)
 	switch {
 	case w.wasLate && (!w.isForKey || w.limit < initialLimit):
@@ -152,53 +136,33 @@ func (w *limiter) decreaseLocked(t *ticket, now time.Time) {
 }
 
 func (w *limiter) resetIfRecoveredLocked(now time.Time) {
-	if w.limit < initialLimit && w.queue.Len() == 0 && now.Sub(w.decreasedAt) >= resetAfter {
+	if w.limit < initialLimit && w.queue.len() == 0 && now.Sub(w.decreasedAt) >= resetAfter {
 		w.limit = initialLimit
 	}
-}
-
-// isReduced reports whether the limit is still below initialLimit after an overload.
-func (w *limiter) isReduced() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.resetIfRecoveredLocked(time.Now())
-	return w.limit < initialLimit
 }
 
 // isOverloaded reports whether one more call would only lengthen a queue.
 func (w *limiter) isOverloaded() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.queue.Len() > 0 || (w.wasLate && time.Since(w.lastResponse) < resetAfter)
+	return w.queue.len() > 0 || (w.wasLate && time.Since(w.lastResponse) < resetAfter)
 }
 
-// advanceLocked admits queued calls up to the limit. The order is FIFO until the oldest call has used a quarter of its
-// timeout, and then LIFO. Otherwise every call would be sent just before it times out.
+// advanceLocked admits queued calls up to the limit.
 func (w *limiter) advanceLocked(now time.Time) {
-	for w.queue.Len() > 0 && w.inFlight < w.limit {
-		next := w.queue.Front().Value.(*ticket)
-		if now.Sub(next.since) > next.timeout/4 {
-			next = w.queue.Back().Value.(*ticket)
-		}
-		w.admitLocked(next, now)
+	for w.queue.len() > 0 && w.inFlight < w.limit {
+		w.admitLocked(w.queue.next(now), now)
 	}
 }
 
-func (w *limiter) admitLocked(t *ticket, now time.Time) {
-	w.queue.Remove(t.queued)
-	t.queued = nil
-	t.since = now
-	w.addLocked(t)
-	close(t.admitted)
-}
-
-func (w *limiter) addLocked(t *ticket) {
-	t.ahead = w.inFlight
+func (w *limiter) admitLocked(call *waiter, now time.Time) {
+	call.since = now
 	w.inFlight++
+	w.queue.wake(call)
 }
 
 func (w *limiter) armStallTimerLocked() {
-	if w.queue.Len() > 0 && !w.hasStallTimer {
+	if !w.hasStallTimer {
 		w.hasStallTimer = true
 		time.AfterFunc(stallInterval, w.checkStall)
 	}
@@ -216,13 +180,15 @@ func (w *limiter) checkStall() {
 		w.bypassStalledLocked(now)
 	}
 	w.hasStallTimer = false
-	w.armStallTimerLocked()
+	if w.queue.len() > 0 {
+		w.armStallTimerLocked()
+	}
 }
 
 // bypassStalledLocked raises the limit above the number of stalled calls, and admits the newest queued calls.
 func (w *limiter) bypassStalledLocked(now time.Time) {
 	w.limit = max(w.limit, w.inFlight+stallAllowance)
-	for w.queue.Len() > 0 && w.inFlight < w.limit {
-		w.admitLocked(w.queue.Back().Value.(*ticket), now)
+	for w.queue.len() > 0 && w.inFlight < w.limit {
+		w.admitLocked(w.queue.newest(), now)
 	}
 }

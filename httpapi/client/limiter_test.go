@@ -151,8 +151,8 @@ func TestCancelledCallsReleaseLimiterSlots(t *testing.T) {
 		burst(c, 3*minLimit, stallInterval/2)
 
 		n := c.cluster.home
-		if n.limiter.inFlight != 0 || n.limiter.queue.Len() != 0 || len(n.hotKeys.byKey) != 0 {
-			t.Errorf("%d calls are in flight and %d queued, for the keys %v", n.limiter.inFlight, n.limiter.queue.Len(), n.hotKeys.byKey)
+		if n.limiter.inFlight != 0 || n.limiter.queue.len() != 0 || len(n.hotKeys.byKey) != 0 {
+			t.Errorf("%d calls are in flight and %d queued, for the keys %v", n.limiter.inFlight, n.limiter.queue.len(), n.hotKeys.byKey)
 		}
 	})
 }
@@ -257,14 +257,14 @@ func TestConcurrentHandshakesAreLimitedExceptForLongPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientWithHangingHandshakes(t)
 
-		for range 3 * maxDials {
+		for range 3 * nearDials {
 			getWithin(c, "k", 10*time.Millisecond)
 		}
 		go c.Wait(t.Context(), "k", 0)
 		synctest.Wait()
 
-		if c.cluster.pool.dials.Load() != maxDials+1 {
-			t.Errorf("got %d connections, want %d and one for the long poll", c.cluster.pool.dials.Load(), maxDials)
+		if c.cluster.pool.dials.Load() != nearDials+1 {
+			t.Errorf("got %d connections, want %d and one for the long poll", c.cluster.pool.dials.Load(), nearDials)
 		}
 	})
 }
@@ -274,7 +274,7 @@ func TestConcurrencyLimitForNearbyNodeDoesNotGrowPastInitialLimit(t *testing.T) 
 		w := &limiter{limit: initialLimit - 1}
 
 		for range 3 {
-			queued := &ticket{timeout: time.Second, admitted: make(chan struct{})}
+			queued := &ticket{waiter: waiter{timeout: time.Second, woken: make(chan struct{})}}
 			w.enter(t.Context(), queued)
 			w.leave(queued, signalResponse)
 		}
@@ -376,10 +376,55 @@ func TestFirstBurstToANearNodeStartsFewHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientWithHangingHandshakes(t)
 
-		burst(c, 3*maxDials, probeAfter-1)
+		burst(c, 3*nearDials, probeAfter-1)
 
-		if c.cluster.pool.dials.Load() != maxDials {
-			t.Errorf("got %d connections, want %d", c.cluster.pool.dials.Load(), maxDials)
+		if c.cluster.pool.dials.Load() != nearDials {
+			t.Errorf("got %d connections, want %d", c.cluster.pool.dials.Load(), nearDials)
+		}
+	})
+}
+
+// The node serves its requests in order, even those whose callers have gone.
+func TestSpikeOfBatchesLeavesBoundedBacklogAtNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const capacity = 80 // requests a second
+		cpu := make(chan struct{}, 1)
+		var backlog atomic.Int32
+		c := clientOfSlowNode(t, func(*http.Request) {
+			backlog.Add(1)
+			cpu <- struct{}{}
+			time.Sleep(time.Second / capacity)
+			<-cpu
+			backlog.Add(-1)
+		})
+
+		for range 4 * 2 * capacity {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			go c.readAll(ctx, []string{"k"})
+			time.Sleep(time.Second / capacity / 2)
+		}
+
+		// The limiter reacts up to one timeout late, and the calls of that time still reach the node.
+		if got := backlog.Load(); got > 2*capacity {
+			t.Errorf("%d batches are queued at the node, want at most %d", got, 2*capacity)
+		}
+	})
+}
+
+func TestNoHedgeGoesToNodeWhoseCallsWaitForConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New("a:1", "b:1")
+		nodes := c.cluster.nodes()
+		a := &attempt{session: c.session().at(nodes[0]), call: new(call), ctx: t.Context()}
+		r := &retrier{session: c.session(), hedgedAttempts: []*attempt{a}}
+		go nodes[1].pacer.await(t.Context(), newWaiter(t.Context(), noTimeout))
+
+		for _, want := range []bool{true, false} {
+			time.Sleep(maxPromptHandshake)
+			if got := r.isWorthHedging(a, time.Second); got != want {
+				t.Errorf("got %t, want %t", got, want)
+			}
 		}
 	})
 }

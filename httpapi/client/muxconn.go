@@ -25,6 +25,13 @@ type muxConn struct {
 	retired atomic.Bool   // accept no more requests, and close after the last caller returns; set under mu
 	spare   sync.Pool     // reusable *muxRequest values
 
+	// isSilent is set, under mu, while the node has not responded for probeAfter. The connection may have died although
+	// its node lives, as when a firewall forgets it, so new calls use HTTP and try to replace it. But it stays open: if
+	// the node has only stalled, the calls can return without a handshake.
+	isSilent atomic.Bool
+	// wakeCalls wakes calls that wait for a connection, when this one becomes available. It is set before the first request.
+	wakeCalls func(calls int)
+
 	getsDeclined atomic.Pointer[time.Time] // when the node last declined a batch or transaction of gets
 
 	mu         sync.Mutex
@@ -32,9 +39,11 @@ type muxConn struct {
 	sent       map[uint64]*muxRequest // requests awaiting a response, by ID; nil for a cancelled request
 	cancels    []uint64               // IDs whose Cancel frames are not yet sent
 	lastID     uint64
-	callers    int       // number of callers waiting for a response
-	frameBytes int       // decaying maximum of the request and response sizes
-	quietSince time.Time // when the first request after the last received frame was queued; zero if there is none
+	callers    int         // number of callers waiting for a response
+	frameBytes int         // decaying maximum of the request and response sizes
+	quietSince time.Time   // when the first request after the last received frame was queued; zero if there is none
+	idleTimer  *time.Timer // runs retireIfIdle
+	checkedID  uint64      // lastID when retireIfIdle last ran
 	closed     bool
 }
 
@@ -52,9 +61,40 @@ func newMuxConn(conn, socket net.Conn) *muxConn {
 	s := &muxConn{conn: conn, socket: socket, ready: make(chan struct{}, 1), sent: make(map[uint64]*muxRequest)}
 	s.spare.New = func() any { return &muxRequest{done: make(chan struct{}, 1)} }
 	s.frameBytes = maxFarBytes // assume large frames until some are measured
+	s.idleTimer = time.AfterFunc(noTimeout, s.retireIfIdle)
+	s.idleTimer.Reset(maxIdleTime / 2) // only now, because retireIfIdle uses the field
 	go s.readLoop()
 	go s.writeLoop()
 	return s
+}
+
+// retireIfIdle retires the connection if it has sent no request since the last check.
+func (s *muxConn) retireIfIdle() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.lastID == s.checkedID {
+		s.retireLocked()
+		return
+	}
+	s.checkedID = s.lastID
+	s.idleTimer.Reset(maxIdleTime / 2)
+}
+
+// isAvailable reports whether the connection can take another request.
+func (s *muxConn) isAvailable() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.quietSince.IsZero() && time.Since(s.quietSince) >= probeAfter {
+		s.isSilent.Store(true)
+		s.rejectQueuedLocked()
+	}
+	return s.isAvailableLocked()
+}
+
+func (s *muxConn) isAvailableLocked() bool {
+	// Cancelled requests count until the node has responded. Otherwise they would pile up in the socket, and the node would
+	// execute each one before it reads the cancellation.
+	return !s.retired.Load() && !s.isSilent.Load() && len(s.queue)+len(s.sent) < frame.MaxInFlight
 }
 
 // maxFarBytes limits the bytes in flight on the multiplexed connection to a distant node. It approximates TCP's
@@ -70,8 +110,9 @@ func (s *muxConn) fitsFarLink() bool {
 }
 
 // getsPause is how long batches and transactions of gets use HTTP after the node has declined a multiplexed one.
-// Otherwise a program with large values, or with an older node, would send every request twice.
-const getsPause = 10 * time.Second
+// Otherwise a program with large values, or with an older node, would send every request twice. The pause is short,
+// because an overloaded node also declines requests.
+const getsPause = 2 * time.Second
 
 func (s *muxConn) takesGets() bool {
 	declined := s.getsDeclined.Load()
@@ -91,8 +132,11 @@ func (s *muxConn) roundTrip(ctx context.Context, call *call, fields []field, may
 	r.head = appendHead(r.head, call, fields)
 	r.body = call.body
 	r.mayArrive = mayArrive
-	if len(r.head) > frame.MaxHead || !s.enqueue(r) {
+	if len(r.head) > frame.MaxHead {
 		return nil, errNotMuxed
+	}
+	if !s.enqueue(r) {
+		return nil, errMuxUnavailable
 	}
 
 	select {
@@ -135,19 +179,13 @@ func appendHead(head []byte, call *call, fields []field) []byte {
 func (s *muxConn) enqueue(r *muxRequest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-
-	// A connection can die while its node lives, as when a firewall forgets it. TCP takes minutes to give up.
-	if s.quietSince.IsZero() {
-		s.quietSince = time.Now()
-	} else if time.Since(s.quietSince) >= probeAfter {
-		s.retireLocked()
-	}
-
-	// Cancelled requests do not count towards the limit, because the node soon responds to them and resumes reading.
-	if s.retired.Load() || s.callers >= frame.MaxInFlight {
+	if !s.isAvailableLocked() {
 		return false
 	}
 
+	if s.quietSince.IsZero() {
+		s.quietSince = time.Now()
+	}
 	s.queue = append(s.queue, r)
 	s.callers++
 	s.wakeLocked()
@@ -177,7 +215,7 @@ func (s *muxConn) finishLocked(r *muxRequest, err error) {
 	if r == nil {
 		return
 	}
-	if err == errNotMuxed {
+	if err == errNotMuxed || err == errMuxUnavailable {
 		r.mayArrive.Store(false)
 	}
 	r.err = err
@@ -195,16 +233,21 @@ func (s *muxConn) retire() {
 
 func (s *muxConn) retireLocked() {
 	s.retired.Store(true)
+	s.rejectQueuedLocked()
+	s.closeIfUnusedLocked()
+}
+
+func (s *muxConn) rejectQueuedLocked() {
 	for _, r := range s.queue {
-		s.finishLocked(r, errNotMuxed)
+		s.finishLocked(r, errMuxUnavailable)
 	}
 	s.queue = nil
-	s.closeIfUnusedLocked()
 }
 
 func (s *muxConn) closeIfUnusedLocked() {
 	if s.retired.Load() && s.callers == 0 && !s.closed {
 		s.closed = true
+		s.idleTimer.Stop()
 		close(s.ready)
 		_ = s.socket.Close()
 	}
@@ -289,7 +332,7 @@ func (s *muxConn) receive(f frame.Frame) error {
 	defer s.mu.Unlock()
 	s.quietSince = time.Time{}
 	if f.Kind == frame.GoAway {
-		s.endAfterLocked(f.ID, errNotMuxed)
+		s.endAfterLocked(f.ID, errMuxUnavailable)
 		return nil
 	}
 
@@ -297,6 +340,12 @@ func (s *muxConn) receive(f frame.Frame) error {
 	isResponse := f.Kind == frame.Response || f.Kind == frame.Declined
 	if !isOwed || !isResponse {
 		return frame.ErrMalformed
+	}
+
+	if s.isSilent.Swap(false) {
+		s.wakeCalls(frame.MaxInFlight)
+	} else if !s.isAvailableLocked() {
+		s.wakeCalls(1)
 	}
 
 	delete(s.sent, f.ID)

@@ -204,13 +204,13 @@ func TestCallWaitingToDialUsesNewMultiplexedConnection(t *testing.T) {
 		transport.DialContext = n.client.cluster.pool.counted(transport.DialContext)
 		l := n.client.cluster.home
 		mux := l.link.mux.Swap(nil)
-		for range maxDials {
-			l.dials <- struct{}{}
+		for range nearDials {
+			l.pacer.takeTurn()
 		}
 		waiting := n.put(t.Context(), "k")
 
 		l.link.mux.Store(mux)
-		<-l.dials
+		l.pacer.wake(1)
 
 		n.answer(frame.Response, n.expectFrame(frame.Request, "POST /db/k"), 200)
 		n.expectResult(waiting, nil)
@@ -398,5 +398,64 @@ func TestReadOnlyTransactionUsesHTTPIfNodeCannotMultiplexIt(t *testing.T) {
 		n.expectHTTPRequests(3)
 		cancel()
 		time.Sleep(time.Second) // lets the fake node finish
+	})
+}
+
+func TestCallsReturnToMultiplexedConnectionAfterStall(t *testing.T) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
+		n.open()
+		stalled, id := n.receivePut("stalled")
+		time.Sleep(probeAfter)
+		p := n.client.cluster.pool
+		p.transport.CloseIdleConnections()
+		p.transport.DialContext = p.counted(p.transport.DialContext)
+		for range nearDials {
+			n.client.cluster.home.pacer.takeTurn()
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		waiting := n.put(ctx, "waiting")
+
+		n.answer(frame.Response, id, 200)
+		n.expectResult(stalled, nil)
+
+		n.answer(frame.Response, n.expectFrame(frame.Request, "POST /db/waiting"), 200)
+		n.expectResult(waiting, nil)
+	})
+}
+
+func TestMultiplexedConnectionIsClosedOnlyWhenIdle(t *testing.T) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
+		n.open()
+		for range 5 {
+			time.Sleep(maxIdleTime / 3)
+			result, id := n.receivePut("k")
+			n.answer(frame.Response, id, 200)
+			n.expectResult(result, nil)
+		}
+
+		n.mux.SetReadDeadline(time.Now().Add(maxIdleTime))
+		if _, err := n.frames.Next(); err != io.EOF {
+			t.Errorf("got %v, want the end of the connection", err)
+		}
+	})
+}
+
+func TestCancelledRequestsFillMultiplexedConnectionUntilNodeResponds(t *testing.T) {
+	withMuxNode(t, func(t *testing.T, n *muxNode) {
+		n.open()
+		go io.Copy(io.Discard, n.mux)
+		link := &n.client.cluster.home.link
+
+		burst(n.client, frame.MaxInFlight, time.Millisecond)
+		if link.available() != nil {
+			t.Error("the connection takes requests that the node would not read")
+		}
+
+		n.answer(frame.Declined, 1, 0)
+		synctest.Wait()
+		if link.available() == nil {
+			t.Error("the connection takes no request after a response")
+		}
 	})
 }

@@ -45,13 +45,21 @@ func (l *muxLink) close() {
 	}
 }
 
-// muxConn returns the multiplexed connection, or nil if there is none or it is retired.
+// muxConn returns the multiplexed connection, or nil if there is none or it needs to be replaced.
 func (l *muxLink) muxConn() *muxConn {
 	mux := l.mux.Load()
-	if mux == nil || mux.retired.Load() {
+	if mux == nil || mux.retired.Load() || mux.isSilent.Load() {
 		return nil
 	}
 	return mux
+}
+
+// available returns the multiplexed connection if it can take another request, and otherwise nil.
+func (l *muxLink) available() *muxConn {
+	if mux := l.mux.Load(); mux != nil && mux.isAvailable() {
+		return mux
+	}
+	return nil
 }
 
 // shouldAsk reports whether a request should ask the node if it supports multiplexing.
@@ -84,11 +92,11 @@ func (l *muxLink) learn(n *node, resp *http.Response) {
 
 	ctx, cancel := context.WithTimeout(context.Background(), idleTimeout)
 	l.stopOpening = cancel
-	go l.open(ctx, n.pool.transport, target)
+	go l.open(ctx, n, target)
 }
 
-func (l *muxLink) open(ctx context.Context, transport *http.Transport, target *url.URL) {
-	mux, err := dialMux(ctx, transport, target)
+func (l *muxLink) open(ctx context.Context, n *node, target *url.URL) {
+	mux, err := dialMux(ctx, n.pool.transport, target)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -99,7 +107,11 @@ func (l *muxLink) open(ctx context.Context, transport *http.Transport, target *u
 	case ctx.Err() != nil:
 		mux.retire()
 	default:
-		l.mux.Store(mux)
+		mux.wakeCalls = n.pacer.wake
+		if old := l.mux.Swap(mux); old != nil {
+			old.retire()
+		}
+		n.pacer.wake(frame.MaxInFlight)
 	}
 	l.stopOpening()
 	l.stopOpening = nil

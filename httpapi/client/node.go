@@ -24,6 +24,9 @@ const (
 	probeInterval = 2 * time.Second
 	// avoidTime is how long the Client prefers other nodes after a node was slow or unresponsive.
 	avoidTime = time.Minute
+	// minAvoidTime is how long a node is avoided even if it serves its keys again. That time grows by avoidGrowth whenever
+	// the node is reinstated too early.
+	minAvoidTime, avoidGrowth = 500 * time.Millisecond, 8
 	// farRoundTrip is the latency at which a node counts as distant, that is, in another region.
 	farRoundTrip = 5 * time.Millisecond
 )
@@ -48,18 +51,27 @@ type node struct {
 	// processing time, and a dial may only reach a TCP proxy.
 	roundTrip, dialTime minimum
 
-	limiter limiter
+	limiter, batchLimiter limiter
+
 	hotKeys hotKeys
 	link    muxLink
-	dials   chan struct{} // semaphore that limits concurrent dials; see dialPacer
-	overdue atomic.Int32  // calls routed to this primary that have been waiting for probeAfter or longer
+	overdue atomic.Int32 // calls routed to this primary that have been waiting for probeAfter or longer
+	// pacer limits the dials of ordinary calls. Long polls, watches and requests about the cluster use sidePacer, so
+	// that they never wait behind those calls.
+	pacer, sidePacer dialPacer
+
+	membersGate gate // held by readMembers; guards lastMembers
+	lastMembers *layout
 
 	mu            sync.Mutex
 	liveness      health        // never nodeSlow; node.health computes that state
 	avoidUntil    time.Time     // the node counts as slow until this time
+	failedAt      time.Time     // when avoidUntil was last extended
+	probation     time.Duration // how long after failedAt the node may be reinstated
 	reportsBypass bool          // the last response had the DHT-Sick header
 	lastReceived  time.Time     // when the node last sent any data
 	lastServed    time.Time     // time of the last response for keys, which unlike a probe needs a working cluster
+	lastForwarded time.Time     // when the node last served a call that avoided it
 	lastProbed    time.Time     // when the last probe ended
 	probing       chan struct{} // closed when the probe in flight ends; nil if there is none
 }
@@ -128,7 +140,7 @@ func (n *node) recordActivity(header http.Header, isKeyResponse bool) {
 
 	n.reportsBypass = len(header[slowNodeHeader]) > 0
 	if n.reportsBypass {
-		n.avoidUntil = now.Add(avoidTime)
+		n.avoidLocked(now)
 	}
 }
 
@@ -141,7 +153,28 @@ func (n *node) hasServedWithin(d time.Duration) bool {
 func (n *node) avoid() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.avoidUntil = time.Now().Add(avoidTime)
+	n.avoidLocked(time.Now())
+}
+
+func (n *node) avoidLocked(now time.Time) {
+	if now.Sub(n.failedAt) > 2*avoidTime {
+		n.probation = minAvoidTime
+	}
+	n.failedAt = now
+	n.avoidUntil = now.Add(avoidTime)
+}
+
+// reinstate stops avoiding a primary that has just served a forwarded call. A stall or a failover makes calls time out at
+// every primary, and forwarding all calls for avoidTime would reduce the cluster's capacity just when it has a backlog.
+func (n *node) reinstate() {
+	now := time.Now()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lastForwarded = now
+	if n.liveness == nodeHealthy && !n.reportsBypass && now.Before(n.avoidUntil) && now.Sub(n.failedAt) >= n.probation {
+		n.avoidUntil = time.Time{}
+		n.probation *= avoidGrowth
+	}
 }
 
 // isBypassed reports whether the node's last response said that the cluster is bypassing it as a slow node.
@@ -187,6 +220,7 @@ func (n *node) startProbeLocked() {
 // probe requests /healthz. It marks the node unresponsive if that fails and the node has sent no other data since
 // receivedAt.
 func (n *node) probe(ctx context.Context, receivedAt time.Time) {
+	start := time.Now()
 	status, _ := n.get(ctx, "/healthz")
 
 	n.mu.Lock()
@@ -195,7 +229,10 @@ func (n *node) probe(ctx context.Context, receivedAt time.Time) {
 	hasResponded := status != 0 || n.lastReceived.After(receivedAt)
 	if !hasResponded && ctx.Err() == nil {
 		n.liveness = nodeUnresponsive
-		n.avoidUntil = n.lastProbed.Add(avoidTime)
+		n.avoidLocked(n.lastProbed)
+		if n.lastForwarded.Sub(start) > probeAfter {
+			n.probation = avoidTime // only this Client cannot reach the node, so forwarded calls prove nothing
+		}
 	}
 	close(n.probing)
 	n.probing = nil

@@ -12,9 +12,12 @@ import (
 )
 
 // idleConnections limits the idle connections that a Client keeps per node. If the limit were below the number of
-// concurrent calls, the Client would keep closing and reopening connections. The node closes connections that stay
-// idle.
+// concurrent calls, the Client would keep closing and reopening connections.
 const idleConnections = 1024
+
+// maxIdleTime is how long the Client keeps an unused connection. A node closes it after 3 minutes, and a write that is in
+// transit at that moment could end with an unknown outcome.
+const maxIdleTime = 2 * time.Minute
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
@@ -42,7 +45,8 @@ func newPool(seeds []string, tlsCfg *tls.Config, tlsErr error) *pool {
 	p := &pool{seeds: seeds, fence: &labelFence{given: seeds}, wallClock: time.Now, handoffs: newHandoffs(), nodes: make(map[[2]string]*node)}
 	p.transport = &http.Transport{MaxIdleConnsPerHost: idleConnections, DisableCompression: true, ExpectContinueTimeout: time.Second}
 	p.transport.DialContext = p.counted(newDialer().DialContext)
-	p.transport.TLSClientConfig, p.tlsErr = tlsCfg, tlsErr
+	p.transport.IdleConnTimeout = maxIdleTime
+	p.transport.TLSClientConfig, p.tlsErr = withSessionCache(tlsCfg, tls.NewLRUClientSessionCache(0)), tlsErr
 
 	copyTransport := func(isSingleUse bool) func() *http.Transport {
 		return sync.OnceValue(func() *http.Transport {
@@ -57,6 +61,17 @@ func newPool(seeds []string, tlsCfg *tls.Config, tlsErr error) *pool {
 	return p
 }
 
+// withSessionCache returns a copy of cfg that uses cache to resume TLS sessions, or nil if cfg is nil. A session stands
+// for the certificates with which it was established, so two configurations must not share a cache.
+func withSessionCache(cfg *tls.Config, cache tls.ClientSessionCache) *tls.Config {
+	if cfg == nil {
+		return nil
+	}
+	cfg = cfg.Clone()
+	cfg.ClientSessionCache = cache
+	return cfg
+}
+
 func (p *pool) seedCluster(scheme string) *cluster {
 	nodes := make([]*node, len(p.seeds))
 	for i, seed := range p.seeds {
@@ -65,11 +80,11 @@ func (p *pool) seedCluster(scheme string) *cluster {
 	return newCluster(nodes...)
 }
 
-// counted returns a dial function that counts its connections, and obeys the dialPacer of its request.
+// counted returns a dial function that counts its connections, and obeys the dialRule of its request.
 func (p *pool) counted(dial dialFunc) dialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		pacer, _ := ctx.Value(dialPacerKey{}).(*dialPacer)
-		conn, err := pacer.dial(ctx, dial, network, address)
+		rule, _ := ctx.Value(dialRuleKey{}).(dialRule)
+		conn, err := rule.dial(ctx, dial, network, address)
 		if err == nil {
 			p.dials.Add(1)
 		}
@@ -83,7 +98,9 @@ func (p *pool) node(scheme, address string) *node {
 	key := [2]string{scheme, address}
 	n := p.nodes[key]
 	if n == nil {
-		n = &node{pool: p, scheme: scheme, address: address, limiter: limiter{limit: initialLimit}, dials: make(chan struct{}, maxDials)}
+		n = &node{pool: p, scheme: scheme, address: address}
+		n.limiter.limit, n.batchLimiter.limit = initialLimit, initialLimit
+		n.pacer.node, n.sidePacer.node = n, n
 		n.rank = rand.Uint64()
 		n.hotKeys.byKey = make(map[string]keyLoad)
 		p.nodes[key] = n

@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,7 +21,7 @@ const (
 	// refreshThreshold is how many forwarded requests trigger a refresh.
 	refreshThreshold = 100
 	// minRefreshInterval limits how often the partition map is read, and so how often an unreachable node is tried
-	// again.
+	// again. The first retries after an incomplete refresh come sooner.
 	minRefreshInterval = time.Minute
 )
 
@@ -36,6 +38,7 @@ func (s session) routeTo(key string) *node {
 
 	n := s.nodeAt(primary.Address)
 	if n == nil || n.health() != nodeHealthy {
+		primary.avoided.Store(n)
 		s.countForwarded() // the primary may have restarted at another address
 		return nil
 	}
@@ -57,10 +60,15 @@ func (s session) learnRoute(h http.Header) {
 		primary = l.usableMember(name)
 	}
 
-	if primary != nil {
-		l.primaries[p].Store(primary)
-	} else {
+	if primary == nil {
 		s.countForwarded()
+		return
+	}
+
+	l.primaries[p].Store(primary)
+	if n := primary.avoided.Load(); n != nil {
+		primary.avoided.Store(nil)
+		n.reinstate()
 	}
 }
 
@@ -72,17 +80,29 @@ func (s session) countForwarded() {
 
 // refreshRoutes reads the partition map, and probes its members.
 func (s session) refreshRoutes(ctx context.Context) {
-	defer s.cluster.forwarded.Store(0) // allow the next refresh
-	if time.Since(s.cluster.lastRefresh) < minRefreshInterval {
+	c := s.cluster
+	defer c.forwarded.Store(0) // allow the next refresh
+	if time.Now().Before(c.nextRefresh) {
 		return
 	}
-	s.cluster.lastRefresh = time.Now()
 
+	// A refresh may fail only because of a brief stall or overload, which must not cost the routes for long.
+	if s.tryRefresh(ctx) {
+		c.refreshBackoff = 0
+	} else {
+		c.refreshBackoff = min(max(4*c.refreshBackoff, retryInterval), minRefreshInterval)
+	}
+	c.nextRefresh = time.Now().Add(cmp.Or(c.refreshBackoff, minRefreshInterval))
+}
+
+// tryRefresh implements refreshRoutes. It returns false if another attempt might find more routes.
+func (s session) tryRefresh(ctx context.Context) (isComplete bool) {
 	l, err := s.currentNode().readLayout(ctx, retryTimeout)
 	if err != nil || l.cluster != s.targetCluster() {
-		return // for example, a proxy may block this path
+		return !isTransient(err) // for example, a proxy may block this path
 	}
 
 	s.cluster.adopt(l)
 	s.probeMembers(ctx, l)
+	return !slices.ContainsFunc(l.members, func(m *member) bool { return !m.usable.Load() && s.nodeAt(m.Address) != nil })
 }

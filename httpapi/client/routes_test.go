@@ -257,3 +257,79 @@ func TestCloseStopsRouteRefresh(t *testing.T) {
 		m.c.expect(t, "/", 1)
 	})
 }
+
+func TestRoutingResumesSoonAfterAllNodesStall(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.read(c, 100)
+		setAll(m.grow(3), behavior{frozen: true})
+		_ = callPut(m.deadline(time.Second), c)
+		time.Sleep(5 * time.Second)
+		setAll(m.grow(3), behavior{})
+		m.read(c, 20)
+
+		m.c.set(behavior{})
+		m.read(c, 10)
+
+		m.c.expect(t, "/db", 10)
+	})
+}
+
+func TestPrimaryThatKeepsFailingIsRarelyTriedAgain(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.read(c, 100)
+
+		m.c.set(behavior{keys: respondAfter(0, http.StatusServiceUnavailable)})
+		m.read(c, 300)
+
+		m.c.expect(t, "/db", 3)
+	})
+}
+
+func TestIncompleteRouteRefreshIsSoonRepeated(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.c.set(behavior{down: true})
+		m.read(c, 100)
+		m.c.set(behavior{})
+		m.read(c, 100)
+
+		m.c.set(behavior{})
+		m.read(c, 10)
+
+		m.c.expect(t, "/db", 10)
+	})
+}
+
+func TestClientStaysWithBusyNodeAfterTimeout(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.a.set(hangFirst(1))
+		go callPut(m.deadline(time.Second), c)
+		synctest.Wait()
+
+		m.read(c, 20)
+
+		m.b.expect(t, "/db", 0)
+	})
+}
+
+func TestWatchesShareOnePartitionMap(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.a.set(behavior{delay: time.Millisecond})
+		c := m.network.Client(m.a.address, m.b.address)
+
+		for range 20 {
+			go func() {
+				for range c.Watch(t.Context(), client.Watching{}) {
+				}
+			}()
+			time.Sleep(time.Millisecond / 2)
+		}
+		time.Sleep(time.Second)
+
+		m.a.expect(t, "/db", 20)
+		m.a.expect(t, "/dht/ring", 1)
+	})
+}

@@ -5,9 +5,8 @@ import (
 	"errors"
 	"io"
 	"net"
+	"runtime"
 	"time"
-
-	"pipelinedht/partition/notify"
 )
 
 const (
@@ -39,19 +38,29 @@ func newDialer() *net.Dialer {
 // retryInterval is the wait after a long poll that has failed or returned at once. It prevents a busy loop.
 const retryInterval = time.Second
 
-// withRunningTimeout returns a context that is cancelled when this process has run for d. It sleeps in several steps,
-// so that a pause of the process, however long, uses up only one step.
-func withRunningTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+// afterRunning calls f when this process has run for d. It waits in several steps, so that a pause of the process,
+// however long, uses up only one step. Each step also yields, because in a busy process timers overtake the goroutines
+// whose data has arrived.
+func afterRunning(d time.Duration, f func()) {
 	const steps = 8
-	ctx, cancel := context.WithCancel(ctx)
-	go func() {
-		defer cancel()
-		for range steps {
-			if !notify.Sleep(ctx, d/steps) {
-				return
-			}
+	var wait func(left int)
+	wait = func(left int) {
+		if left == 0 {
+			f()
+			return
 		}
-	}()
+		time.AfterFunc(d/steps, func() {
+			runtime.Gosched()
+			wait(left - 1)
+		})
+	}
+	wait(steps)
+}
+
+// withRunningTimeout returns a context that is cancelled when this process has run for d.
+func withRunningTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	afterRunning(d, cancel)
 	return ctx, cancel
 }
 

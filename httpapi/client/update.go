@@ -34,13 +34,42 @@ func (c *Client) Update(ctx context.Context, keys []string, f func(values map[st
 	if err := checkUpdate(ctx); err != nil {
 		return err
 	}
-	start := time.Now()
-	for backoff := minConflictBackoff; ; backoff = min(2*backoff, maxConflictBackoff) {
-		conflict, err := c.tryUpdate(ctx, keys, f)
-		if !conflict || time.Since(start) > retryTimeout || !notify.Sleep(ctx, rand.N(backoff)) {
-			return err
-		}
+
+	var changes []Op
+	try := func(endTurn func()) (conflict bool, err error) {
+		defer endTurn()
+		return c.tryUpdate(ctx, keys, func(values map[string]Value) (_ []Op, err error) {
+			changes, err = f(values)
+			return changes, err
+		})
 	}
+
+	w := newWaiter(ctx, retryTimeout)
+	conflict, err := try(func() {})
+	if !conflict {
+		return err
+	}
+
+	waitCtx, cancel := context.WithDeadline(ctx, w.since.Add(retryTimeout))
+	defer cancel()
+	for backoff := minConflictBackoff; conflict && notify.Sleep(waitCtx, rand.N(backoff)); backoff = min(2*backoff, maxConflictBackoff) {
+		endTurn, waitErr := c.cluster.updates.await(waitCtx, contendedKey(err, changes), w)
+		if waitErr != nil {
+			break
+		}
+		conflict, err = try(endTurn)
+	}
+	return err
+}
+
+// contendedKey returns the key that caused a conflict if the Update also writes that key, and otherwise "". Updates that
+// only read a key do not conflict with each other.
+func contendedKey(conflict error, changes []Op) string {
+	failed, ok := errors.AsType[*CheckError](conflict)
+	if ok && slices.ContainsFunc(changes, func(o Op) bool { return o.Key == failed.Key && o.Op != "check" && o.Op != "get" }) {
+		return failed.Key
+	}
+	return ""
 }
 
 // tryUpdate makes one attempt, and reports whether it has failed because a key was changed.
@@ -87,6 +116,7 @@ func (c *Client) readAll(ctx context.Context, keys []string) (readSet, error) {
 	}
 
 	batch := linesCall(gets)
+	batch.isFewGets = len(keys) <= maxMuxGets
 	batch.parseOutcome = func(body []byte) error {
 		answers, err := parseAnswers(body, gets)
 		if err != nil {

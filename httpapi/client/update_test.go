@@ -6,7 +6,10 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
@@ -33,5 +36,85 @@ func TestReadModifyWriteChecksVersionOfEveryKeyItRead(t *testing.T) {
 	want := []string{`delete a if "7"`, `check b if "7"`}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got the transaction %q, %v, want %q", got, err, want)
+	}
+}
+
+// clientOfVersionedKey returns a Client whose node stores the version of one key, and takes a millisecond to respond.
+func clientOfVersionedKey(t *testing.T) *client.Client {
+	var mu sync.Mutex
+	version := 1
+	return fakeRingClient(t, 6, func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		o, _ := record.ParseOperation(body)
+		time.Sleep(time.Millisecond)
+		mu.Lock()
+		defer mu.Unlock()
+
+		w.Header().Set("Content-Type", "application/x-ndjson")
+		if o.IfMatch != "" && o.IfMatch != fmt.Sprintf(`"%d"`, version) {
+			w.WriteHeader(http.StatusPreconditionFailed)
+			fmt.Fprintf(w, `{"status":412,"line":1,"key":"k","etag":"%d"}`+"\n", version)
+			return
+		}
+		if o.Op == "delete" {
+			version++
+		}
+		fmt.Fprintf(w, `{"status":200,"key":"k","value":"v","etag":"%d"}`+"\n", version)
+	})
+}
+
+// updateKey runs an Update of the key "k" that returns changes. It calls during with the number of each attempt.
+func updateKey(t *testing.T, c *client.Client, during func(attempt int), changes ...client.Op) {
+	attempt := 0
+	mustSucceed(t, c.Update(t.Context(), []string{"k"}, func(map[string]client.Value) ([]client.Op, error) {
+		attempt++
+		during(attempt)
+		return changes, nil
+	}))
+}
+
+var deleteKey = client.Op{Op: "delete", Record: record.Record{Key: "k"}}
+
+func TestBacklogOfUpdatesTakesTwoAttemptsEach(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		const updates = 50
+		c := clientOfVersionedKey(t)
+
+		var attempts atomic.Int32
+		var callers sync.WaitGroup
+		for range updates {
+			callers.Go(func() { updateKey(t, c, func(int) { attempts.Add(1) }, deleteKey) })
+		}
+		callers.Wait()
+
+		if got := attempts.Load(); got > 2*updates+updates/10 { // a retry may still overlap a first attempt
+			t.Errorf("%d updates took %d attempts", updates, got)
+		}
+	})
+}
+
+func TestRetriesOfUpdatesOverlapIfTheyAreSlowOrOnlyRead(t *testing.T) {
+	for work, changes := range map[time.Duration][]client.Op{time.Second: {deleteKey}, 50 * time.Millisecond: nil} {
+		simulated(t, func(t *testing.T) {
+			c := clientOfVersionedKey(t)
+			var retries atomic.Int32
+			during := func(attempt int) {
+				if attempt == 2 {
+					retries.Add(1)
+				}
+				time.Sleep(work)
+				if attempt == 2 && retries.Load() != 2 {
+					t.Errorf("a retry of %v with %d changes has held up the other retry", work, len(changes))
+				}
+			}
+
+			var callers sync.WaitGroup
+			for range 2 {
+				callers.Go(func() { updateKey(t, c, during, changes...) })
+			}
+			time.Sleep(work / 2)
+			updateKey(t, c, func(int) {}, deleteKey)
+			callers.Wait()
+		})
 	}
 }

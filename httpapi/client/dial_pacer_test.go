@@ -1,0 +1,274 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/tests/pipenet"
+)
+
+// handshakeNode is a fake node with TLS and without multiplexing, which counts its handshakes.
+type handshakeNode struct {
+	client *Client
+	// These functions simulate the duration of each step. A test replaces them before its first call.
+	connect, request func()
+	handshake        func(number int32)
+
+	handshakes, resumed, open atomic.Int32
+}
+
+func withHandshakeNode(t *testing.T, test func(t *testing.T, n *handshakeNode)) {
+	certified := httptest.NewTLSServer(nil) // only provides a certificate for example.com
+	certified.Close()
+	roots := x509.NewCertPool()
+	roots.AddCert(certified.Certificate())
+
+	synctest.Test(t, func(t *testing.T) {
+		n := &handshakeNode{client: New("https://example.com:1"), connect: func() {}, request: func() {}, handshake: func(int32) {}}
+		config := &tls.Config{Certificates: certified.TLS.Certificates, CurvePreferences: []tls.CurveID{tls.X25519}}
+		config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+			n.handshake(n.handshakes.Add(1))
+			return nil, nil
+		}
+		listener := pipenet.NewListener()
+		server := &http.Server{Handler: n, ConnState: n.countOpen, ErrorLog: log.New(io.Discard, "", 0)}
+		go server.Serve(tls.NewListener(listener, config))
+
+		p := n.client.cluster.pool
+		p.transport.TLSClientConfig.RootCAs = roots
+		p.transport.DialContext = p.counted(func(context.Context, string, string) (net.Conn, error) {
+			n.connect()
+			return listener.Connect(), nil
+		})
+
+		defer server.Close()
+		defer time.Sleep(time.Hour) // let handshakes finish, and idle connections close
+		test(t, n)
+	})
+}
+
+func (n *handshakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.TLS.DidResume {
+		n.resumed.Add(1)
+	}
+	n.request()
+	w.Header().Set("ETag", `"1"`)
+}
+
+func (n *handshakeNode) countOpen(_ net.Conn, state http.ConnState) {
+	switch state {
+	case http.StateNew:
+		n.open.Add(1)
+	case http.StateClosed:
+		n.open.Add(-1)
+	}
+}
+
+// offerGets starts a Get at each interval for the given time. The counter is final one timeout after it returns.
+func offerGets(c *Client, interval, length, timeout time.Duration) (failed *atomic.Int32) {
+	failed = new(atomic.Int32)
+	for i := range length / interval {
+		go func() {
+			if getWithin(c, fmt.Sprint(int(i)), timeout) != nil {
+				failed.Add(1)
+			}
+		}()
+		time.Sleep(interval)
+	}
+	return failed
+}
+
+func TestCallsOverTLSRecoverFromStallWithFewHandshakes(t *testing.T) {
+	for _, disableMux := range []bool{false, true} {
+		withHandshakeNode(t, func(t *testing.T, n *handshakeNode) {
+			const interval, timeout = 10 * time.Millisecond, 250 * time.Millisecond
+			cpu := make(chan struct{}, 1)
+			work := func(d time.Duration) {
+				cpu <- struct{}{}
+				time.Sleep(d)
+				<-cpu
+			}
+			n.request = func() { work(interval * 4 / 10) }
+			n.handshake = func(int32) { work(2 * interval) }
+			n.client.DisableMerging = disableMux
+
+			go work(2 * time.Second)
+			offerGets(n.client, interval, 4*time.Second, timeout)
+			failed := offerGets(n.client, interval, time.Second, timeout)
+			time.Sleep(timeout)
+
+			if failed.Load() > 0 || n.handshakes.Load() > 60 {
+				t.Errorf("DisableMerging %t: %d calls failed after the stall, with %d handshakes", disableMux, failed.Load(), n.handshakes.Load())
+			}
+		})
+	}
+}
+
+func TestEveryKindOfCallStartsFewHandshakes(t *testing.T) {
+	for name, call := range map[string]func(context.Context, *Client){
+		"lock":      func(ctx context.Context, c *Client) { c.Lock(ctx, "k", time.Minute) },
+		"long poll": func(ctx context.Context, c *Client) { c.Wait(ctx, "k", 0) },
+		"large put": func(ctx context.Context, c *Client) { c.Put(ctx, "k", make([]byte, 100<<10), PutOptions{}) },
+		"watch": func(ctx context.Context, c *Client) {
+			for range c.Watch(ctx, Watching{}) {
+			}
+		},
+		"batch": func(ctx context.Context, c *Client) {
+			for range c.Batch(ctx, slices.Values(operationsOn("delete", "k"))) {
+			}
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := clientWithHangingHandshakes(t)
+			ctx, cancel := context.WithTimeout(t.Context(), probeAfter/2)
+			defer cancel()
+
+			for range 5 * nearDials {
+				go call(ctx, c)
+			}
+			time.Sleep(time.Minute)
+
+			if got := c.Dials(); got != nearDials {
+				t.Errorf("%s: got %d connections, want %d", name, got, nearDials)
+			}
+		})
+	}
+}
+
+func TestLockRenewalDoesNotWaitForTurnToDial(t *testing.T) {
+	withHandshakeNode(t, func(t *testing.T, n *handshakeNode) {
+		for range nearDials {
+			n.client.cluster.home.pacer.takeTurn()
+			n.client.cluster.home.sidePacer.takeTurn()
+		}
+
+		lock := &Lock{session: n.client.session(), key: "lock", ttl: time.Minute, token: 1}
+		if err := lock.renew(t.Context(), time.Millisecond); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestWaitingCallsShareOneConnectionWhileHandshakesHang(t *testing.T) {
+	withHandshakeNode(t, func(t *testing.T, n *handshakeNode) {
+		n.request = func() { time.Sleep(time.Millisecond) }
+		n.handshake = func(number int32) { time.Sleep(time.Duration(number-1) * time.Minute) }
+
+		if failed := burst(n.client, 100, probeAfter/2); failed > 0 {
+			t.Errorf("%d calls failed", failed)
+		}
+	})
+}
+
+func TestHungHandshakesLoseTheirTurns(t *testing.T) {
+	for name, test := range map[string]struct {
+		hangs func(number int32) bool
+		wait  time.Duration
+	}{
+		"overtaken": {func(number int32) bool { return number%2 == 0 }, probeAfter / 2},
+		"timed out": {func(number int32) bool { return number <= nearDials }, probeAfter * 3 / 2},
+	} {
+		withHandshakeNode(t, func(t *testing.T, n *handshakeNode) {
+			const calls = 5 * nearDials
+			n.request = func() { time.Sleep(time.Minute) }
+			n.handshake = func(number int32) {
+				if test.hangs(number) {
+					time.Sleep(time.Minute)
+				}
+			}
+
+			for range calls {
+				go n.client.Put(t.Context(), "k", nil, PutOptions{})
+				time.Sleep(time.Millisecond)
+			}
+			time.Sleep(test.wait)
+
+			if got := n.handshakes.Load(); got != calls {
+				t.Errorf("%s: %d of %d calls have dialled", name, got, calls)
+			}
+		})
+	}
+}
+
+func TestTurnsGrowForDistantNodeBehindNearbyProxy(t *testing.T) {
+	withHandshakeNode(t, func(t *testing.T, n *handshakeNode) {
+		const roundTrip = 50 * time.Millisecond
+		n.handshake = func(int32) { time.Sleep(roundTrip) }
+		n.request = func() { time.Sleep(roundTrip) }
+
+		if failed := burst(n.client, 64, 4*roundTrip+1); failed > 0 {
+			t.Errorf("%d calls needed more than four round trips", failed)
+		}
+	})
+}
+
+// A slow DNS lookup delays the first connects.
+func TestNodeThatOnlySeemedDistantGetsFewHandshakes(t *testing.T) {
+	withHandshakeNode(t, func(t *testing.T, n *handshakeNode) {
+		resolved := time.Now().Add(slowFirstConnect + time.Millisecond)
+		n.connect = func() { time.Sleep(time.Until(resolved)) }
+		n.handshake = func(int32) { time.Sleep(time.Minute) }
+		n.client.cluster.home.roundTrip.observe(time.Millisecond)
+
+		burst(n.client, 5*nearDials, probeAfter/2)
+
+		if got := n.handshakes.Load(); got != nearDials {
+			t.Errorf("got %d handshakes, want %d", got, nearDials)
+		}
+	})
+}
+
+func TestCallsToUnreachableNodeFailTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := NewPipeNetwork(t)
+		network.Unplug("node:1")
+		c := network.Client("node:1")
+		c.cluster.home.dialTime.observe(time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*connectTimeout)
+		defer cancel()
+
+		var callers sync.WaitGroup
+		for range 100 {
+			callers.Go(func() {
+				if _, err := c.Put(ctx, "k", nil, PutOptions{}); ctx.Err() != nil || !errors.Is(err, ErrNotDone) {
+					t.Errorf("got %v, want the dial's error and ErrNotDone", err)
+				}
+			})
+		}
+		callers.Wait()
+	})
+}
+
+func TestClientClosesIdleConnectionAndResumesItsSession(t *testing.T) {
+	withHandshakeNode(t, func(t *testing.T, n *handshakeNode) {
+		const nodeIdleTimeout = 3 * time.Minute
+		for range 2 {
+			err := getWithin(n.client, "k", time.Second)
+			time.Sleep(nodeIdleTimeout - time.Second)
+			if open := n.open.Load(); err != nil || open != 0 {
+				t.Errorf("got %v and %d open connections, want none", err, open)
+			}
+		}
+
+		if got := n.resumed.Load(); got != 1 {
+			t.Errorf("%d sessions were resumed, want 1", got)
+		}
+		if n.client.TLS().ClientSessionCache != nil {
+			t.Error("a copy of the configuration could resume the Client's sessions with another certificate")
+		}
+	})
+}
