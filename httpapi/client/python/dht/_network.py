@@ -19,10 +19,10 @@ from urllib.parse import urlsplit
 
 from ._arguments import _setting
 from ._errors import _raise_if_from_signal
-from ._pool import _FAR_DIALS, _Pool
+from ._pool import _MAX_DIAL_TURN, _Pool
 from ._queue import _TaskWaiter, _ThreadWaiter, _Turns, _Waiter
 from ._request import _Request
-from ._slots import _Slots
+from ._slots import _MAX_ORPHANS, _ORPHAN_TIMEOUT, _Slots
 from ._waiting import _T, _Call, _run
 
 if TYPE_CHECKING:
@@ -140,7 +140,7 @@ class _Network(abc.ABC):
         """Reports whether the caller's event loop has other calls of this table, queued or running."""
         return False
 
-    def drain(self, exchange: _Exchange, method: str, timeout: float) -> None:
+    def drain(self, exchange: _Exchange, method: str, due_in: float) -> None:
         """Closes the exchange of a cancelled call. An event loop first waits for the response."""
         exchange.close()
 
@@ -265,10 +265,11 @@ class _AsyncNetwork(_Network):
 
     def _slots(self) -> _Slots:
         loop = asyncio.get_running_loop()
-        if loop not in self._slots_by_loop:
+        slots = self._slots_by_loop.get(loop)
+        if not slots:
             self._forget_closed_loops()
-            self._slots_by_loop[loop] = _Slots()
-        return self._slots_by_loop[loop]
+            slots = self._slots_by_loop[loop] = _Slots(loop)
+        return slots
 
     def _forget_closed_loops(self) -> None:
         states: list[dict[Hashable, Any]] = [self._slots_by_loop, self._pools, self._contended]
@@ -278,17 +279,17 @@ class _AsyncNetwork(_Network):
                     by_loop.pop(loop, None)
 
     def waiter(self, writes: Collection[str] = ()) -> Optional[_Waiter]:
-        return _TaskWaiter(writes)
+        return _TaskWaiter(asyncio.get_running_loop(), writes)
 
     async def connect(self, host: str, timeout: float, turn: Optional[_Waiter] = None) -> _Connection:
         """If a call is cancelled during its turn to dial, the dial continues for the other calls."""
         slots = self._slots()
-        until = time.monotonic() + timeout
+        until = time.monotonic() + min(timeout, _MAX_DIAL_TURN)
         dial = asyncio.create_task(self._dial(*self._host_and_port(host)))
         try:
             await asyncio.wait([dial], timeout=timeout)
         except asyncio.CancelledError:
-            if turn and self.has_other_calls() and len(slots.orphans) < _FAR_DIALS:
+            if turn and self.has_other_calls():
                 slots.adopt(dial, until - time.monotonic())
                 self.pool(host).inherit(dial, turn)
             elif not dial.cancel() and not dial.cancelled() and not dial.exception():
@@ -317,11 +318,14 @@ class _AsyncNetwork(_Network):
     def has_other_calls(self) -> bool:
         return self._slots().calls > 1
 
-    def drain(self, exchange: _Exchange, method: str, timeout: float) -> None:
+    def drain(self, exchange: _Exchange, method: str, due_in: float) -> None:
+        """The request keeps its slots until its response is due, so the next call need not dial."""
+        slots = self._slots()
+        timeout = _ORPHAN_TIMEOUT if len(slots.orphans) < _MAX_ORPHANS else due_in
         reading = asyncio.create_task(exchange.discard_response(method, timeout))
         reading.add_done_callback(lambda _: exchange.close())
-        self._slots().adopt(reading, timeout)
-        self._slots().pass_to(reading)
+        slots.adopt(reading, timeout)
+        slots.pass_to(reading, due_in)
 
     def shield(self, cleanup: Awaitable[None]) -> Awaitable[None]:
         task = asyncio.ensure_future(cleanup)

@@ -20,7 +20,7 @@ from ._balancer import _PROBE_TIMEOUT, _Balancer, _Endpoint
 from ._cluster import _LEVEL_TTL, _Cluster
 from ._errors import ConditionFailed, TableError, Unknown, _is_interruption, _raise_if_from_signal
 from ._network import _DIAL_TIMEOUT, _Connection, _Network
-from ._queue import _HUNG_AFTER, _Waiter
+from ._queue import _Waiter
 from ._request import (_ATOMIC, _ELSEWHERE, _FROM_PROXY, _GET_READY, _GET_RING, _NEEDS_UPGRADE, _NO_QUORUM,
                        _Answer, _BusyAnswer, _Level, _Request)
 from ._transport import _PROBE_AFTER, _Exchange, _head
@@ -452,16 +452,14 @@ class _Nodes:
         If each cost a handshake, the backlog would never drain. So the response gets a moment to arrive.
         """
         pool = self.network.pool(exchange.endpoint.host)
-        left = sent_at + pool.hung_after - time.monotonic()
         if exchange.connection.has_unread_data():  # This process was slow, not the node.
             exchange.endpoint.heard_at = time.monotonic()
-            left = _HUNG_AFTER
         self.balancer.abandon(exchange.endpoint, sent_at, was_long_poll=request.wait > 0)
 
-        if left <= 0 or request.lane() == "long" or not self.network.has_other_calls():
+        if request.lane() == "long" or not self.network.has_other_calls():
             return False
         exchange.reuse = pool.put
-        self.network.drain(exchange, request.method, left)
+        self.network.drain(exchange, request.method, max(0, sent_at + pool.hung_after - time.monotonic()))
         return True
 
 

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 _NEAR_DIALS = 4  # concurrent dials per lane to a nearby node
 _FAR_DIALS = 64  # the same to the most distant node
+_MAX_DIAL_TURN = 2  # seconds; while dials hang or are slow, their turns grow to this
 _DIAL_COST = 0.0015  # seconds; roughly the CPU time of a handshake
 
 # A write that is sent just as the node closes the connection has an unknown outcome, so the client stops
@@ -33,13 +34,18 @@ class _Pool:
     without a connection dialled, the handshakes would cause further timeouts, and the client would never
     recover. So only a few calls dial at once. The others wait for a free connection or a turn to dial,
     whichever comes first.
+
+    The first dial goes alone, and shows the node's distance. Many processes may be competing for a CPU or
+    for the node, so the limit falls when a dial fails or outlasts its call, and grows with each success.
     """
 
     def __init__(self) -> None:
         self.idle: list[_Connection] = []
         self.hung_after = _HUNG_AFTER  # in seconds; longer for a distant node
         self._quickest_dial = math.inf  # in seconds
-        self._lanes = {lane: _Turns(_NEAR_DIALS) for lane in get_args(_Lane)}
+        self._window = _FAR_DIALS  # concurrent dials that the recent outcomes allow
+        self._ceiling = 1  # concurrent dials that the node's distance justifies
+        self._lanes = {lane: _Turns(1, _MAX_DIAL_TURN) for lane in get_args(_Lane)}
 
     def put(self, connection: _Connection) -> None:
         connection.expires_at = time.monotonic() + (_MAX_UNUSED if connection.is_new else _MAX_IDLE)
@@ -74,10 +80,9 @@ class _Pool:
                 if begun >= until:
                     raise socket.timeout("timed out")
                 if not waiter.connection:
-                    cpu_before = time.thread_time()
-                    connection = await dial(until - begun, waiter)
-                    self._note_dial(time.monotonic() - begun, time.thread_time() - cpu_before)
-                    return connection
+                    # The wait for a turn must not leave too little time to reach a distant node.
+                    needed = min(self.hung_after, until - waiter.arrived_at)
+                    return await self._measure(dial(max(until - begun, needed), waiter))
         except BaseException:
             if waiter.connection:
                 self.put(waiter.connection)
@@ -114,16 +119,30 @@ class _Pool:
         connection.close()
         return False
 
-    def _note_dial(self, seconds: float, cpu_seconds: float) -> None:
-        """Scales the limits with the node's distance, so that network delay does not slow down a burst.
+    async def _measure(self, dial: Awaitable[_Connection]) -> _Connection:
+        """Runs a dial, and adjusts the limits to its outcome."""
+        begun = time.monotonic()
+        cpu_before = time.thread_time()
+        try:
+            connection = await dial
+        except BaseException:
+            self._set_window(max(1, min(self._window, _NEAR_DIALS) // 2))
+            raise
 
-        The limit is the number of handshakes that would have fitted in the idle time of the quickest dial.
-        """
-        if seconds >= self._quickest_dial:
-            return
+        seconds = time.monotonic() - begun
+        if seconds < self._quickest_dial:
+            self._quickest_dial = seconds
+            self.hung_after = max(_HUNG_AFTER, 2 * seconds)
+            # Network delay must not slow down a burst, so allow as many handshakes as fit in the delay.
+            delay = seconds - (time.thread_time() - cpu_before)
+            self._ceiling = max(_NEAR_DIALS, int(delay / _DIAL_COST))
 
-        self._quickest_dial = seconds
-        self.hung_after = max(_HUNG_AFTER, 2 * seconds)
+        self._set_window(min(self._window + 1, _FAR_DIALS))
         for turns in self._lanes.values():
-            turns.limit = min(max(_NEAR_DIALS, int((seconds - cpu_seconds) / _DIAL_COST)), _FAR_DIALS)
-            turns.duration = self.hung_after
+            turns.duration = max(self.hung_after, min(2 * seconds, _MAX_DIAL_TURN))
+        return connection
+
+    def _set_window(self, window: int) -> None:
+        self._window = window
+        for turns in self._lanes.values():
+            turns.limit = min(window, self._ceiling)

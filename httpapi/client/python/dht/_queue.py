@@ -60,9 +60,9 @@ class _ThreadWaiter(_Waiter):
 
 
 class _TaskWaiter(_Waiter):
-    def __init__(self, writes: Collection[str] = ()) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, writes: Collection[str]) -> None:
         super().__init__(writes)
-        self._loop = asyncio.get_running_loop()
+        self._loop = loop
         self.woken: asyncio.Future[None] = self._loop.create_future()
 
     def wake(self) -> None:
@@ -134,9 +134,10 @@ class _Queue:
 class _Turns:
     """A semaphore for threads or tasks. A turn expires, so a call that hangs delays others only briefly."""
 
-    def __init__(self, limit: int) -> None:
+    def __init__(self, limit: int, max_duration: float = _HUNG_AFTER) -> None:
         self.limit = limit
         self.duration = _HUNG_AFTER  # of a turn, in seconds
+        self._max_duration = max_duration  # When turns expire, their duration doubles up to this.
         self.queue = _Queue()
         self._holders: list[_Waiter] = []
         # Nothing runs in the background, so one of the waiters wakes up when a turn expires.
@@ -194,7 +195,9 @@ class _Turns:
 
     def _advance(self) -> None:
         expired = time.monotonic() - self.duration
-        self._holders = [holder for holder in self._holders if holder.served_at > expired]
+        if self._holders and self._holders[0].served_at <= expired:
+            self._holders = [holder for holder in self._holders if holder.served_at > expired]
+            self.duration = max(self.duration, min(2 * self.duration, self._max_duration))
 
         waiters = self.queue.waiters
         while waiters and len(self._holders) < self.limit:

@@ -13,6 +13,8 @@ from ._waiting import _T, _Call
 
 _MAX_REQUESTS = 64  # that an AsyncTable sends at once
 _MAX_REQUESTS_PER_KEY = 48  # The rest is left for other keys.
+_MAX_ORPHANS = 64  # With more, a cancelled call's connection is kept only while it holds its slot.
+_ORPHAN_TIMEOUT = 2  # seconds for the response to a cancelled call
 
 
 def _limits(request: _Request) -> dict[str, int]:
@@ -35,7 +37,8 @@ class _Slots:
     cost too much.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop  # Looking it up is a system call before Python 3.12.
         self.calls = 0  # queued or running
         self.orphans: set[asyncio.Future[Any]] = set()  # dials and responses whose calls were cancelled
         self._holders: dict[str, int] = {}  # by the name of the limit
@@ -43,7 +46,7 @@ class _Slots:
         self._held: dict[object, list[str]] = {}  # by task
 
     async def run(self, request: _Request, send: Callable[..., _Call[_T]], *arguments: object) -> _T:
-        task = asyncio.current_task()
+        task = asyncio.current_task(self._loop)
         held = self._held[task] = []
         places = {}  # waiters by queue
         self.calls += 1
@@ -56,7 +59,7 @@ class _Slots:
                     continue
 
                 queue = self._queues[name] = self._queues.get(name) or _Queue()
-                waiter = _TaskWaiter(request.written_paths())
+                waiter = _TaskWaiter(self._loop, request.written_paths())
                 queue.add(waiter)
                 places[queue] = waiter
                 try:
@@ -88,17 +91,18 @@ class _Slots:
 
     def adopt(self, orphan: asyncio.Future[Any], timeout: float) -> None:
         """Lets a cancelled call's work continue until the timeout, or until no call is left to benefit."""
-        timer = orphan.get_loop().call_later(timeout, orphan.cancel)
+        timer = self._loop.call_later(timeout, orphan.cancel)
         self.orphans.add(orphan)
         orphan.add_done_callback(self.orphans.discard)
         orphan.add_done_callback(lambda _: timer.cancel())
 
-    def pass_to(self, orphan: asyncio.Future[Any]) -> None:
-        """Keeps the current task's slots occupied until the orphan ends."""
-        self._held[orphan] = self._held.pop(asyncio.current_task(), [])
+    def pass_to(self, orphan: asyncio.Future[Any], seconds: float) -> None:
+        """Keeps the current task's slots occupied until the orphan ends, but at most for these seconds."""
+        self._held[orphan] = self._held.pop(asyncio.current_task(self._loop), [])
         orphan.add_done_callback(self.release)
+        self._loop.call_later(seconds, self.release, orphan)
 
     def cancel_orphans(self) -> None:
-        for orphan in self.orphans:
-            if not orphan.get_loop().is_closed():
+        if not self._loop.is_closed():
+            for orphan in self.orphans:
                 orphan.cancel()

@@ -45,6 +45,7 @@ class Nodes:
         self.calls: list[tuple[str, str, bytes]] = []  # host, path and body
         self.version = 1  # of the key "u", which updates use
         self.conflicts = 0
+        self.open = 0  # connections
 
     async def dial(self, protocol: Callable[[], Any], host: str, port: int, ssl: object) -> tuple[Any, Any]:
         self.dials.append(host)
@@ -87,6 +88,7 @@ class Transport(asyncio.Transport):
         super().__init__({"socket": SimpleNamespace(fileno=lambda: 0, setsockopt=lambda *_: None)})
         self.nodes, self.host, self.protocol = nodes, host, protocol
         self.is_closed = False
+        nodes.open += 1
         protocol.connection_made(self)
 
     def is_closing(self) -> bool:
@@ -94,6 +96,7 @@ class Transport(asyncio.Transport):
 
     def abort(self) -> None:
         self.is_closed = True
+        self.nodes.open -= 1
         self.protocol.connection_lost(None)
 
     def write(self, data: Any) -> None:
@@ -224,12 +227,14 @@ class QueueTest(unittest.TestCase):
 
         for _ in range(5):
             await table.close()
-            keys = [random.choice(["hot", f"k{i}"]) for i in range(300)]
+            keys = [random.choice(["hot", f"k{i}", "stuck" if i > 290 else "k"]) for i in range(300)]
             await successes([start(get(key), deadline=random.randrange(1, 15) * 0.002) for key in keys])
             await asyncio.sleep(0.0001)
 
             self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
-            self.assertFalse(any(vars(table._nodes.network._slots()).values()))
+            network = table._nodes.network
+            self.assertEqual([name for name, state in vars(network._slots()).items() if state], ["_loop"])
+            self.assertEqual(nodes.open, sum(len(network.pool(f"{host}:9876").idle) for host in "ab"))
 
     @simulated
     async def test_watch_and_renewal_do_not_queue_behind_ordinary_calls(
@@ -289,6 +294,28 @@ class PoolTest(unittest.TestCase):
         self.assertEqual(nodes.most_dialling, 63)
 
     @simulated
+    async def test_first_burst_stays_with_a_very_distant_node(self, nodes: Nodes, _: dht.AsyncTable) -> None:
+        nodes.round_trip = 0.3
+        table = dht.AsyncTable("a", "b")
+        await asyncio.gather(*(table.get(f"k{i}") for i in range(64)))
+        self.assertEqual(set(nodes.dials), {"a"})
+
+    @simulated
+    async def test_limit_on_dials_falls_after_timeouts_and_grows_back(
+            self, nodes: Nodes, _: dht.AsyncTable) -> None:
+        async with dht.AsyncTable("a") as table:
+            await table.get("k")
+        nodes.hung_dials = 2
+        await successes([start(table.get(f"k{i}"), deadline=0.1) for i in range(2)])
+
+        burst = [start(table.get(f"k{i}")) for i in range(200)]
+        await asyncio.sleep(0.001)
+        at_first = nodes.dialling
+        await successes(burst)
+
+        self.assertEqual((at_first, nodes.most_dialling), (1, 4))
+
+    @simulated
     async def test_busy_process_does_not_take_a_near_node_for_a_distant_one(
             self, nodes: Nodes, _: dht.AsyncTable) -> None:
         nodes.round_trip = 0.05
@@ -300,18 +327,50 @@ class PoolTest(unittest.TestCase):
     @simulated
     async def test_hung_dials_behind_one_address_lose_their_turn(
             self, nodes: Nodes, _: dht.AsyncTable) -> None:
-        nodes.hung_dials = 8
+        nodes.hung_dials = 2
         table = dht.AsyncTable("a")
-        self.assertEqual(await successes([start(table.get(f"k{i}"), deadline=1) for i in range(20)]), 12)
+        self.assertEqual(await successes([start(table.get(f"k{i}"), deadline=1) for i in range(20)]), 18)
+
+    @simulated
+    async def test_stall_leaves_few_handshakes_to_finish(self, nodes: Nodes, _: dht.AsyncTable) -> None:
+        nodes.is_frozen = lambda host: True
+        table = dht.AsyncTable("a")
+
+        await offer(lambda i: table.get(f"k{i}"), rate=25, seconds=4, deadline=0.25)
+
+        self.assertLess(len(nodes.dials), 6)
+        self.assertLessEqual(nodes.most_dialling, 4)
+
+    @simulated
+    async def test_late_responses_cost_no_connections(self, nodes: Nodes, _: dht.AsyncTable) -> None:
+        nodes.service_time = 0.5
+        table = dht.AsyncTable("a")
+
+        await offer(lambda i: table.get(f"k{i}"), rate=25, seconds=4, deadline=0.25)
+
+        self.assertLess(len(nodes.dials), 15)
+
+    @simulated
+    async def test_cancelled_waiter_returns_the_connection_it_was_handed(
+            self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        async def get_and_cancel() -> None:
+            await table.get("k")
+            calls[-1].cancel()
+
+        nodes.hung_dials = 4
+        calls = [start(get_and_cancel())] + [start(table.get(f"k{i}")) for i in range(5)]
+        await successes(calls[-1:])
+
+        self.assertEqual((len(nodes.calls), len(table._nodes.network.pool("a:9876").idle)), (1, 1))
 
     @simulated
     async def test_dial_outlives_its_call_and_keeps_its_turn(self, nodes: Nodes, _: dht.AsyncTable) -> None:
         nodes.round_trip = 0.05
         table = dht.AsyncTable("a")
 
-        goodput = await offer(lambda i: table.get(f"k{i}"), rate=200, seconds=2, deadline=0.08)
+        goodput = await offer(lambda i: table.get(f"k{i}"), rate=200, seconds=3, deadline=0.08)
 
-        self.assertEqual((goodput, nodes.most_dialling), (200, 4))
+        self.assertEqual((goodput, nodes.most_dialling), (200, 1))
 
     @simulated
     async def test_backlog_of_writes_to_one_key_keeps_its_connections(
@@ -405,7 +464,7 @@ class PoolTest(unittest.TestCase):
                 for thread in threads:
                     thread.join()
 
-        self.assertEqual(dials, 4 * [False] + 16 * [True])
+        self.assertEqual(dials, [False] + 19 * [True])
 
 
 class OutcomeTest(unittest.TestCase):

@@ -192,6 +192,11 @@ class TableTest(unittest.TestCase):
                 pass
         self.assertNotIn(self.key, self.table)
 
+    def test_lock_is_released_if_its_thread_cannot_start(self) -> None:
+        with mock.patch("threading.Thread.start", side_effect=RuntimeError):
+            self.assertRaises(RuntimeError, self.table.lock(self.key).__enter__)
+        self.assertNotIn(self.key, self.table)
+
     def test_lock_stays_lost_after_a_late_renewal(self):
         entered, lost = threading.Event(), threading.Event()
 
