@@ -95,6 +95,10 @@ func (r *retrier) armHedge(ctx context.Context, a *attempt, f attemptFunc) *hedg
 	if delay >= a.timeLeft { // under overload, every call that times out would start a useless goroutine
 		return nil
 	}
+	hasRoom := func(n *node) bool { return !n.limiter.isOverloaded() }
+	if a.timeLeft <= resetAfter && !r.call.isLockRenewal && r.session.failsOver() && !slices.ContainsFunc(a.cluster.nodes(), hasRoom) {
+		return nil // likewise, since no node is likely to accept a hedge in time
+	}
 
 	h := new(hedge)
 	h.running.Add(1)

@@ -428,3 +428,19 @@ func TestNoHedgeGoesToNodeWhoseCallsWaitForConnections(t *testing.T) {
 		}
 	})
 }
+
+func TestHedgeIsScheduledUnlessAllNodesAreOverloaded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New("a:1", "b:1")
+		a := &attempt{session: c.session().currentNode(), call: new(call), timeLeft: time.Second}
+		r := &retrier{session: c.session(), call: a.call, hedges: true}
+
+		for i, n := range c.cluster.nodes() {
+			n.limiter.wasLate, n.limiter.lastResponse = true, time.Now()
+			h := r.armHedge(t.Context(), a, nil)
+			if isScheduled := h != nil && h.timer.Stop(); isScheduled != (i == 0) {
+				t.Errorf("with %d of 2 nodes overloaded: scheduled a hedge: %t", i+1, isScheduled)
+			}
+		}
+	})
+}
