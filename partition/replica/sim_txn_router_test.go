@@ -156,6 +156,9 @@ func (s *simSession) Begin(home partition.ID) txn.Attempt {
 	return txn.Attempt{ID: s.attempt, Cluster: n.core.m.Cluster, Home: home, Term: n.core.m.Table[home].Term}
 }
 
+// AwaitTurn never waits, so that the simulation has as many conflicts as possible.
+func (s *simSession) AwaitTurn([][]byte) (func(bool), error) { return func(bool) {}, nil }
+
 func (s *simSession) End(partition.OpID) { s.attempt = partition.OpID{} }
 
 func (s *simSession) Retry(_ partition.ID, cause, outcome error) error {

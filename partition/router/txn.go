@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/txn"
@@ -27,6 +28,9 @@ type attempts struct {
 	mu      sync.Mutex
 	running map[partition.OpID]bool
 	retries atomic.Int64
+
+	// Retries queue separately, so that transactions that keep failing on a stuck key do not delay new ones.
+	firstTurns, retryTurns admission.Turns
 }
 
 // Transact coordinates a transaction with txn.Execute. If the cluster's feature level is too low for the request, the
@@ -109,6 +113,18 @@ func (s *Session) End(id partition.OpID) {
 	s.r.attempts.mu.Lock()
 	defer s.r.attempts.mu.Unlock()
 	delete(s.r.attempts.running, id)
+}
+
+// AwaitTurn implements txn.Cluster. The wait ends when the client goes away.
+func (s *Session) AwaitTurn(keys [][]byte) (end func(wasWasteful bool), err error) {
+	turns := &s.r.attempts.firstTurns
+	if s.retry.lastErr != nil {
+		turns = &s.r.attempts.retryTurns
+	}
+
+	ctx, cancel := s.retry.WithTimeout(s.r.cfg.Timeout)
+	defer cancel()
+	return turns.Await(ctx, keys)
 }
 
 // Retry implements txn.Cluster.

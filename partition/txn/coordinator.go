@@ -31,6 +31,9 @@ type Cluster interface {
 	// Begin returns a new attempt with ID, Cluster, Home and Term. The attempt counts as running until End.
 	Begin(home partition.ID) Attempt
 	End(id partition.OpID)
+	// AwaitTurn waits until few enough other transactions compete for keys. If it succeeds, the attempt must call end,
+	// and report whether it failed or wasted much work on conflicts.
+	AwaitTurn(keys [][]byte) (end func(wasWasteful bool), err error)
 	// Retry backs off after a step in partition p has failed with cause. If the request has timed out, it returns an
 	// error that wraps outcome.
 	Retry(p partition.ID, cause, outcome error) error
@@ -39,6 +42,7 @@ type Cluster interface {
 var (
 	errAborted = fmt.Errorf("%w: the attempt was aborted, as after a failover", partition.ErrUnavailable)
 	errTooLate = fmt.Errorf("%w: the request could not be decided within %v", partition.ErrUnavailable, Timeout)
+	errNoTurn  = fmt.Errorf("%w: the transaction was still queued behind others on the same keys", partition.ErrUnavailable)
 )
 
 // Execute coordinates a transaction. If it returns partition.ErrUnknown, the transaction takes effect either completely
@@ -58,7 +62,9 @@ func Execute(c Cluster, req *Request) (Response, error) {
 
 // isFinal reports whether another attempt is pointless, or not allowed.
 func isFinal(err error) bool {
-	finals := []error{partition.ErrUnknown, partition.ErrNoSpace, errTooLate, ErrStale, ErrIdempotencyKeyReused, ErrReadTooLarge, ErrNoReceipt}
+	finals := []error{
+		partition.ErrUnknown, partition.ErrNoSpace, errTooLate, errNoTurn, ErrStale, ErrIdempotencyKeyReused, ErrReadTooLarge, ErrNoReceipt,
+	}
 	for _, final := range finals {
 		if errors.Is(err, final) {
 			return true
@@ -101,6 +107,8 @@ type coordinator struct {
 	// held marks the keys on which this attempt may have an intent (a lock) that it has not tried to release.
 	// Invariant: while a Prepare waits for a key, no key later in lock order is held. This prevents deadlock (T7).
 	held []bool
+	// released counts the intents that this attempt has written and then released.
+	released int
 }
 
 func newCoordinator(c Cluster, req *Request) *coordinator {
@@ -128,7 +136,14 @@ func (co *coordinator) try() (Response, error) {
 		}
 	}
 
+	endTurn, err := co.awaitTurn()
+	if err != nil {
+		return Response{}, err
+	}
 	receipt, err := co.reachDecision()
+	isWasteful := err != nil || co.released >= len(co.prepared) // a single conflict releases fewer intents
+	defer endTurn(isWasteful)
+
 	if errors.Is(err, partition.ErrUnknown) {
 		return Response{}, err // the attempt may have committed, so leave its intents for their primaries to resolve
 	}
@@ -175,6 +190,7 @@ func (co *coordinator) begin() error {
 func (co *coordinator) reachDecision() (Receipt, error) {
 	co.results = make([]Result, len(co.prepared))
 	co.held = make([]bool, len(co.prepared))
+	co.released = 0
 	if co.req.Stage == Arrived {
 		return co.earlierReceiptOr(ErrNoReceipt)
 	}

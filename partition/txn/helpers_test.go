@@ -81,6 +81,8 @@ func (c *script) Begin(home partition.ID) Attempt {
 
 func (c *script) End(partition.OpID) { c.running-- }
 
+func (c *script) AwaitTurn([][]byte) (func(bool), error) { return func(bool) {}, nil }
+
 func (c *script) Retry(_ partition.ID, _, outcome error) error {
 	if c.now = c.now.After(time.Second); len(c.rounds) == 0 {
 		return outcome
