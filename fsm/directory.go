@@ -23,7 +23,7 @@ var (
 	ErrDamaged = raftfix.ErrDamaged
 	// ErrForeign means that the directory belongs to another node, or to another membership of this one. A node with a
 	// new ID needs a new directory.
-	ErrForeign = errors.New("raft directory of another node")
+	ErrForeign = errors.New("the Raft directory belongs to another node")
 )
 
 var keyOwner = []byte("owner")
@@ -82,9 +82,9 @@ func (cfg *Config) openDirectory() (*raftfix.Store, error) {
 	found, err := s.Get(keyOwner)
 	switch {
 	case errors.Is(err, raftfix.ErrNotFound): // every store is created with an owner
-		err = fmt.Errorf("%w (it does not say whose it is)", ErrDamaged)
+		err = fmt.Errorf("%w (its owner record is missing)", ErrDamaged)
 	case err == nil && string(found) != self:
-		err = fmt.Errorf("%w: %s, this is %s", ErrForeign, found, self)
+		err = fmt.Errorf("%w: its owner is %s, but this is %s", ErrForeign, found, self)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())

@@ -116,7 +116,7 @@ func TestInvalidTransactionRequestIsRejected(t *testing.T) {
 		checks += fmt.Sprintf(`{"op":"check","key":"%d","if-none-match":"*"}`+"\n", i)
 	}
 	f.atomically(t, checks).expect(t, 200, strings.Repeat(`{"status":200}`+"\n", 128))
-	f.atomically(t, checks+writeM).expectLine(t, 413, "line 129: a transaction has at most 128 operations")
+	f.atomically(t, checks+writeM).expectLine(t, 413, "line 129: a transaction may have at most 128 operations")
 	f.atomically(t, writeM+strings.Repeat(" ", 1<<20)).expectLine(t, 413, "at most 1048576")
 	f.atomically(t, "").expectLine(t, 400, "no operations")
 	for _, header := range []string{`If-Match: "5"`, "If-None-Match: *", "If-Unmodified-Since: Thu, 01 Jan 2026 00:00:00 GMT", "DHT-TTL: 5"} {

@@ -183,7 +183,7 @@ func TestTokensFileReloadsWithinASecond(t *testing.T) {
 
 			time.Sleep(2 * time.Second)
 			expect(c.what+", later", 401, leaked)
-			if n := strings.Count(log.String(), "cannot use a changed file"); n != min(len(c.fault), 1) {
+			if n := strings.Count(log.String(), "a changed file is invalid"); n != min(len(c.fault), 1) {
 				t.Errorf("%s: the log says it %d times: %s", c.what, n, &log)
 			}
 		}

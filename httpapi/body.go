@@ -157,7 +157,7 @@ func bodyError(err error, what string, n int) error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return httpErrorf(http.StatusRequestTimeout, "the %s arrived too slowly: timed out after %d bytes; nothing was changed", what, n)
 	}
-	return httpErrorf(http.StatusBadRequest, "the %s stopped after %d bytes; nothing was changed", what, n)
+	return httpErrorf(http.StatusBadRequest, "the %s was cut off after %d bytes; nothing was changed", what, n)
 }
 
 // writeLarge writes a large value, and enforces the minimum transfer rate on the client.

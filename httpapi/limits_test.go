@@ -58,8 +58,8 @@ func TestMemoryAndSlotsAreReleased(t *testing.T) {
 	f := start(t, httpapi.Limits{ValueBytes: 100_000, LargeBytes: 100_000, Requests: 1})
 	whole := "Content-Length: 100000\r\n\r\n" + strings.Repeat("v", 100_000)
 	for range 3 {
-		f.raw(t, "PUT /db/k HTTP/1.1\r\nHost: x\r\n"+whole[:80_000], true).expectLine(t, 400, "stopped")
-		f.raw(t, "PUT /db/k HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"+chunked(whole[:80_000], 1000), true).expectLine(t, 400, "stopped")
+		f.raw(t, "PUT /db/k HTTP/1.1\r\nHost: x\r\n"+whole[:80_000], true).expectLine(t, 400, "was cut off")
+		f.raw(t, "PUT /db/k HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"+chunked(whole[:80_000], 1000), true).expectLine(t, 400, "was cut off")
 		f.raw(t, "PUT /db/k HTTP/1.1\r\nHost: x\r\nIf-Match: \"1\"\r\n"+whole, false).expectLine(t, 412, "nothing")
 		f.raw(t, "PUT /db/other HTTP/1.1\r\nHost: x\r\n"+whole, false).expect(t, 200, "")
 		f.do(t, "GET", "/db/other", "").expect(t, 200, strings.Repeat("v", 100_000))

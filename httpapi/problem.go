@@ -84,7 +84,7 @@ var sentinels = []struct {
 	{partition.ErrNotPrimary, http.StatusServiceUnavailable, errcode.Unavailable, "; try again"},
 	{partition.ErrOldID, http.StatusServiceUnavailable, errcode.Unavailable, "; try again"},
 	{txn.ErrViewLost, http.StatusGone, errcode.ViewLost, ""},
-	{txn.ErrChangesLost, http.StatusGone, errcode.ChangesLost, ": read its whole view"},
+	{txn.ErrChangesLost, http.StatusGone, errcode.ChangesLost, ": read the partition's full snapshot instead"},
 	{ErrJoin, http.StatusBadRequest, errcode.BadRequest, ""},
 	{ErrConflict, http.StatusConflict, errcode.Conflict, ""},
 	{ErrNoPeer, http.StatusNotFound, errcode.NotFound, ""},

@@ -28,9 +28,9 @@ type trustStore struct {
 }
 
 var (
-	errClientCertificate = errors.New("it is the certificate of a client")
-	errSharedCA          = errors.New("it has the nodes' CA, or an intermediate CA below it, so any client could act as a node: give clients a CA " +
-		"of their own")
+	errClientCertificate = errors.New("the certificate was issued by a client CA, so it cannot identify a node")
+	errSharedCA          = errors.New("the client CA file contains the nodes' CA, or an intermediate CA below it, " +
+		"so any client could act as a node: give clients a CA of their own")
 )
 
 // verify returns nil if the first certificate is a node's. Intermediates may follow it.
@@ -71,7 +71,7 @@ func (a *trustStore) nodeChains(certificates []*x509.Certificate, at time.Time) 
 func (a *trustStore) ownChains(at time.Time) ([][]*x509.Certificate, error) {
 	certificates, err := x509.ParseCertificates(slices.Concat(a.own.Certificate...))
 	if err != nil || certificates == nil {
-		return nil, cmp.Or(err, errors.New("there is none"))
+		return nil, cmp.Or(err, errors.New("no certificate was found"))
 	}
 	return a.nodeChains(certificates, at)
 }
@@ -140,7 +140,7 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	next, fileErr := readTrustStore(files, prev == nil)
 	if fileErr == nil {
 		if _, err := next.ownChains(now); err != nil {
-			fileErr = files[ownCertFile].WrapError(0, fmt.Errorf("no other node would accept it: %w", err))
+			fileErr = files[ownCertFile].WrapError(0, fmt.Errorf("no other node would accept this certificate: %w", err))
 		}
 	}
 	if next.clientCAChainsToNodeCA() {

@@ -32,7 +32,7 @@ type callResult struct {
 // must never be modified afterwards, even if sending fails.
 func (t *Transport) Send(to partition.NodeID, lane partition.Lane, body ...[]byte) bool {
 	if size := wire.Length(body); size > lane.MaxBody() {
-		t.cfg.Logger.Error("message larger than its lane allows, not sent", "to", to, "lane", lane, "bytes", size)
+		t.cfg.Logger.Error("a message to a peer exceeds its connection's size limit, and was not sent", "to", to, "lane", lane, "bytes", size)
 		return false
 	}
 	c, err := t.outboundConn(to, lane)
@@ -144,7 +144,7 @@ func (c *conn) queueRequest(f frame, call *pendingCall) error {
 		if c.closed {
 			return fmt.Errorf("%w: %w", wire.ErrNotSent, context.Cause(c.ctx))
 		}
-		return fmt.Errorf("%w: %d bytes wait to be sent", wire.ErrNotSent, c.queuedBytes)
+		return fmt.Errorf("%w: %d bytes are already queued for the peer", wire.ErrNotSent, c.queuedBytes)
 	}
 
 	call.batch = c.batch

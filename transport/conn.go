@@ -373,7 +373,7 @@ func (c *conn) dispatch(f frame) error {
 	case !c.outbound && f.kind == frameMessage && c.kind != kindVisit:
 		c.t.cfg.Handler.Message(c.peer, c.remote.Incarnation, c.lane, f.body)
 	default:
-		return fmt.Errorf("%w: kind %d does not belong here", errFrame, f.kind)
+		return fmt.Errorf("%w: unexpected frame kind %d", errFrame, f.kind)
 	}
 	return nil
 }

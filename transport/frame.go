@@ -87,7 +87,7 @@ func readFrame(in *bufio.Reader, limit int, reserve func(size int) error) (f fra
 	f = frame{kind: frameKind(header[kindOffset]), callID: binary.BigEndian.Uint64(header[callIDOffset:])}
 	sum := crc32.Checksum(header[kindOffset:], castagnoli)
 	if int64(size) > int64(limit) {
-		return f, fmt.Errorf("%w: %d bytes, the lane allows %d", errFrame, size, limit)
+		return f, fmt.Errorf("%w: %d bytes, but this connection allows %d", errFrame, size, limit)
 	}
 
 	in.Discard(headerSize)

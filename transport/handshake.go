@@ -84,10 +84,10 @@ var (
 	errSecret = refuse(http.StatusUnauthorized, "wrong cluster secret or certificate: start all nodes with the same one")
 	// errWithdrawn is sent by a process that has learned that it runs on a copy of a live node's data (see
 	// incumbent.go). It avoids status 423, which would tell the caller that the caller is the copy.
-	errWithdrawn = refuse(http.StatusMisdirectedRequest, "this is only a copy of a node that runs elsewhere")
+	errWithdrawn = refuse(http.StatusMisdirectedRequest, "this process runs on a copy of another running node's data directory")
 	// errNoNode means that the other end is some other server. Its response is not passed on, because it is not meant
 	// for the user who caused the dial.
-	errNoNode = errors.New("no node answers there")
+	errNoNode = errors.New("no node responds there")
 )
 
 // dial connects c to the node at an address, which must be c.peer unless that is 0.
@@ -121,7 +121,7 @@ func (t *Transport) dial(c *conn, address string) error {
 
 	t.withdrawIfCopy(err)
 	if err == nil && c.peer != 0 && (remote.Node != c.peer || remote.Cluster != t.cfg.Self.Cluster) {
-		err = fmt.Errorf("node %v of cluster %v has answered for %v", remote.Node, remote.Cluster, c.peer)
+		err = fmt.Errorf("node %v of cluster %v responded instead of node %v", remote.Node, remote.Cluster, c.peer)
 	}
 	if err == nil {
 		err = t.recordIdentity(c, remote)
@@ -194,7 +194,7 @@ func (t *Transport) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	go func() {
 		defer t.releaseInbound()
 		defer nc.Close()
-		err := errors.New("the dialling side did not wait for the answer")
+		err := errors.New("the connecting node sent data before the handshake response")
 		if buffered.Reader.Buffered() == 0 {
 			err = t.serveInbound(unwrapAccepted(nc), h)
 		}
@@ -266,11 +266,11 @@ func parseHello(r *http.Request) (h hello, err error) {
 	case err != nil:
 		return h, fmt.Errorf("address: %w", err)
 	case len(h.From.Address) > maxAddressLen:
-		return h, fmt.Errorf("address of %d bytes, longest %d", len(h.From.Address), maxAddressLen)
+		return h, fmt.Errorf("address of %d bytes, but at most %d are allowed", len(h.From.Address), maxAddressLen)
 	case h.From.Node == 0:
 		return h, errors.New("node ID is zero")
 	case h.From.Incarnation > partition.MaxCount:
-		return h, fmt.Errorf("there is no incarnation %d", h.From.Incarnation)
+		return h, fmt.Errorf("incarnation %d is out of range", h.From.Incarnation)
 	case !isLane && h.Kind != kindRaft && h.Kind != kindVisit:
 		return h, fmt.Errorf("no such kind of connection: %q", h.Kind)
 	case h.Target == 0 && h.Kind != kindVisit:
@@ -344,8 +344,8 @@ func (t *Transport) admit(ctx context.Context, c *conn, h hello) *Refusal {
 		return refusal
 	}
 
-	superseded := refuse(http.StatusConflict, "a later connection or incarnation of node %v than %d has come: another process "+
-		"runs under this ID", h.From.Node, h.From.Incarnation)
+	superseded := refuse(http.StatusConflict, "node %v (incarnation %d) was superseded by a later connection or incarnation: "+
+		"another process runs under this ID", h.From.Node, h.From.Incarnation)
 	if t.recordIdentity(c, h.From) != nil {
 		return superseded
 	}

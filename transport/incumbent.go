@@ -133,7 +133,8 @@ func (t *Transport) withdrawIfCopy(err error) {
 		return
 	}
 
-	t.cfg.Logger.Error("this node is a copy of one that runs, and stays out of its cluster until it is restarted", "error", refusal)
+	t.cfg.Logger.Error("this process runs on a copy of a running node's data directory, and stays out of its cluster until it is restarted",
+		"error", refusal)
 	t.mu.Lock()
 	conns := slices.Collect(maps.Keys(t.conns))
 	t.mu.Unlock()

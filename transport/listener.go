@@ -53,7 +53,7 @@ const (
 )
 
 var (
-	errNoClientTLS = errors.New("clients are served without TLS here")
+	errNoClientTLS = errors.New("this node has no TLS certificate for clients")
 	errHungUp      = errors.New("the client disconnected while it waited for the handshake")
 )
 

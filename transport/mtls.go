@@ -18,7 +18,7 @@ const nodeProtocol = "pipelinedht-node"
 
 var (
 	errNotANode = errors.New("the peer is not a node of this cluster")
-	errNoTLS    = refuse(http.StatusUnauthorized, "the node there connects without a secret: start all nodes with the same one")
+	errNoTLS    = refuse(http.StatusUnauthorized, "the other node connects without a secret: start all nodes with the same secret")
 )
 
 // dial connects to a node, with mutual TLS (mTLS) if there are credentials. With Plain, it dials again without TLS if

@@ -50,12 +50,12 @@ func TestClusterCommandsFailOverButNodeCommandsUseFirstAddress(t *testing.T) {
 	// The live node is named twice, so that a probe that times out on a busy machine has a second chance.
 	n := dht.At(harness.DeadAddress(t) + "," + live.Address + "," + live.Address)
 	for _, line := range []string{"status --json", "peers", "config", "where k"} {
-		if got := n.Run(t, "", clitest.SplitArgs(line)...); got.Status != cli.ExitOK || !strings.Contains(got.Stderr, "so this goes to http://"+live.Address) {
+		if got := n.Run(t, "", clitest.SplitArgs(line)...); got.Status != cli.ExitOK || !strings.Contains(got.Stderr, "so this command uses http://"+live.Address) {
 			t.Errorf("dht %s: got %+v, want the response of the live node", line, got)
 		}
 	}
 	for _, line := range []string{"ready", "leave", "keys --local"} {
-		if got := n.Run(t, "", clitest.SplitArgs(line)...); got.Status != cli.ExitError || !strings.Contains(got.Stderr, "goes to the first address") {
+		if got := n.Run(t, "", clitest.SplitArgs(line)...); got.Status != cli.ExitError || !strings.Contains(got.Stderr, "uses the first address") {
 			t.Errorf("dht %s: got %+v, want an error of the first node", line, got)
 		}
 	}

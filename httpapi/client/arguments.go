@@ -31,7 +31,7 @@ func checkIdempotentWrite(ctx context.Context, write *call) error {
 	case given && idempotencyKey == "":
 		return badArgument(write.name(), "an idempotency key must not be empty")
 	case write.wait >= time.Second:
-		return rejectIdempotencyKey(ctx, write.name(), "a write with one cannot wait")
+		return rejectIdempotencyKey(ctx, write.name(), "a write with an idempotency key cannot wait")
 	}
 	return nil
 }
@@ -75,11 +75,11 @@ func checkLock(ctx context.Context, request string, ttl time.Duration) error {
 	if ttl <= 0 {
 		return badArgument(request, "the ttl is %v, but a lock must expire if its holder dies: give a time such as 30s", ttl)
 	}
-	return rejectIdempotencyKey(ctx, request, "that is for one request, and a lock takes several")
+	return rejectIdempotencyKey(ctx, request, "such a key covers only one request, and a lock needs several")
 }
 
 func checkUpdate(ctx context.Context) error {
-	return rejectIdempotencyKey(ctx, "Update", "that is for one request, and an update may take several")
+	return rejectIdempotencyKey(ctx, "Update", "such a key covers only one request, and an update may need several")
 }
 
 // checkChanges validates the operations returned by Update's callback.

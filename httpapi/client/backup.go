@@ -239,7 +239,7 @@ func (b *backup) readEach(ctx context.Context, stream *retrier, partitions <-cha
 	return nil
 }
 
-var errSpoolFull = errors.New("the partition does not fit into its spool")
+var errSpoolFull = errors.New("the partition does not fit into its temporary buffer")
 
 // readSpooled makes one attempt to read partition p into a spool, and then waits until the spool is written to the
 // file.

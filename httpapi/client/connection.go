@@ -15,7 +15,8 @@ import (
 )
 
 // This file chooses the connection for a request, and whether the request passes through the concurrency limiter.
-// Retries and failover work the same way in all cases.
+// The table shows the usual choice. Traced calls and some calls to a distant node use HTTP, and an attempt that needs a
+// new connection also skips the limiter.
 //
 //	request                                  limiter   connection
 //	for one key, with a small body           yes       multiplexed if that is open, otherwise HTTP
@@ -58,7 +59,7 @@ func wrongConnectionOf(err error) *wrongConnection {
 }
 
 var (
-	errNotMuxed        = &wrongConnection{"the request was not merged", httpConnection}
+	errNotMuxed        = &wrongConnection{"the request could not use the multiplexed connection", httpConnection}
 	errNeedsConnection = &wrongConnection{"there is no idle connection", openOrNewConnection}
 	errMuxUnavailable  = &wrongConnection{"the multiplexed connection takes no more requests", anyConnection}
 	errClosed          = &wrongConnection{"the node has closed the connection", anyConnection}

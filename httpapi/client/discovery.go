@@ -11,7 +11,8 @@ import (
 // A watch, backup or restore may outlast all the nodes passed to New, so these operations also use the nodes listed in
 // the partition map.
 
-var errSkippedInsecure = errors.New("other nodes are not asked, since without TLS your token could be read on the way: name them, too, or use https://")
+var errSkippedInsecure = errors.New("other nodes are skipped, because without TLS your token could be read in transit: " +
+	"list them explicitly, or use https://")
 
 // fork returns a session with private failover state, for one goroutine of a long-running operation.
 func (s session) fork() session {

@@ -155,7 +155,7 @@ func (c *call) responseError(resp *http.Response) error {
 	detail := p.Detail
 	fromProxy := resp.StatusCode >= 500 && resp.Header.Get(errcode.Header) == "" && !c.isFromNode(resp.Header)
 	if fromProxy && strings.HasPrefix(detail, "<") {
-		detail = "a proxy responds: " + http.StatusText(resp.StatusCode)
+		detail = "a proxy responded: " + http.StatusText(resp.StatusCode)
 	}
 
 	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
@@ -165,7 +165,7 @@ func (c *call) responseError(resp *http.Response) error {
 	isFull := p.Code == errcode.NoSpace
 	if c.proxyMayRetry() && isRejected && !isFull {
 		unknown = true
-		detail += "; a proxy may have delivered the request before"
+		detail += "; a proxy may already have delivered the request"
 	}
 
 	e := &Error{

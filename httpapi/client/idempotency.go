@@ -20,7 +20,7 @@ import (
 // after 5 minutes, so a machine waking from sleep could otherwise apply the write twice.
 const maxIdempotentAge = 2 * retryTimeout
 
-var errTooLate = errors.New("it is too late to retry")
+var errTooLate = errors.New("the request is too old to retry safely with its idempotency key")
 
 type idempotencyContextKey struct{}
 

@@ -31,7 +31,7 @@ const reportsCorruptionLevel partition.Level = 9
 
 // errConditionsStall means that an older node stalled on a batch, possibly because it cannot evaluate a condition on a
 // corrupt key. Unconditional writes may succeed.
-var errConditionsStall = errors.New("an older node does not evaluate the conditions")
+var errConditionsStall = errors.New("an older node is not completing conditional writes")
 
 type batchAttempt struct {
 	ctx     context.Context

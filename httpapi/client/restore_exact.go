@@ -66,7 +66,8 @@ func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts Exact
 
 	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, s session, report reportFunc) error {
 		if !strings.HasPrefix(opts.Prefix, covered.Prefix) {
-			return fmt.Errorf("the backup has only the keys with the prefix %.80q, and so none with %.80q", covered.Prefix, opts.Prefix)
+			return fmt.Errorf("the backup has only the keys with the prefix %.80q, so it has no keys with the prefix %.80q",
+				covered.Prefix, opts.Prefix)
 		}
 		plan, err := s.planStreams(ctx)
 		if err != nil {

@@ -70,7 +70,7 @@ func (s *keySet) add(key string) error {
 // spill moves the tail into the file.
 func (s *keySet) spill() error {
 	if err := s.writeTail(); err != nil {
-		return fmt.Errorf("cannot keep the names of the backup's keys: %w; set TMPDIR to a directory with more space", err)
+		return fmt.Errorf("cannot write the backup's key names to a temporary file: %w; set TMPDIR to a directory with more space", err)
 	}
 	s.spilled = s.size()
 	s.tail = s.tail[:0]

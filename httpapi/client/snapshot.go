@@ -50,7 +50,7 @@ func (a *attempt) snapshot(ctx context.Context, p int, prefix, view string) (*sn
 	if err != nil {
 		s.idle.stop()
 		if reqErr := new(Error); prefix != "" && errors.As(err, &reqErr) && reqErr.Status == http.StatusBadRequest {
-			reqErr.Detail = "a node has an older release, which cannot back up a prefix: upgrade it first; it says: " + reqErr.Detail
+			reqErr.Detail = "a node has an older release, which cannot back up a prefix: upgrade it first; the node's error: " + reqErr.Detail
 		}
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (s *snapshotResponse) Read(p []byte) (n int, err error) {
 
 func (s *snapshotResponse) fail(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) { // a node cannot report an error once the response has begun
-		err = fmt.Errorf("%w; dht status shows whether a node has failed or a replica is damaged", err)
+		err = fmt.Errorf("%w; dht status shows whether a node has failed or a replica is corrupt", err)
 	}
 	return s.request.fail(fmt.Errorf("read partition %d: %w", s.partition, err), false)
 }

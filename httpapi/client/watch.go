@@ -138,7 +138,7 @@ func (wt *watcher) stream(ctx context.Context, node *attempt, prefix string, yie
 func readEvent(in *bufio.Reader, request *call) (record.Event, error) {
 	line, err := lines.Read(in)
 	if err != nil {
-		return record.Event{}, request.fail(fmt.Errorf("the watch broke off: %w", err), false)
+		return record.Event{}, request.fail(fmt.Errorf("the watch was interrupted: %w", err), false)
 	}
 
 	e, err := record.ParseEvent(line)

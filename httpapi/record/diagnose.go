@@ -34,7 +34,7 @@ func unmarshal(text []byte, into any) error {
 	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
 	if !utf8.Valid(text) && !isUTF16(text) {
 		return errors.New("the line is not UTF-8: if it is text, iconv -f CP1252 -t UTF-8 FILE converts it; " +
-			"put other keys and values in key64 and value64, in base64")
+			"put binary keys and values in key64 and value64, in base64")
 	}
 
 	err := json.Unmarshal(text, into)
@@ -66,7 +66,7 @@ func diagnose(text []byte, err error) error {
 	case isUTF16(text):
 		return fmt.Errorf("%w, and not UTF-16, which Windows writes: iconv -f UTF-16 -t UTF-8 FILE converts it", ErrNotLines)
 	case arrayStart.Match(text), bytes.HasPrefix(text, []byte("[")) && json.Valid(text):
-		return fmt.Errorf("%w, and not an array: jq -c '.[]' FILE makes lines of it", ErrNotLines)
+		return fmt.Errorf("%w, and not an array: jq -c '.[]' FILE converts it", ErrNotLines)
 	case !bytes.HasPrefix(text, []byte("{")): // do not quote the line, which may be a password from a .env file
 		return errors.New(notARecord + ": remove titles and comments, and convert a table (CSV) to such lines")
 	}
@@ -79,7 +79,7 @@ func diagnose(text []byte, err error) error {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("%w, and end where the line ends: jq -c . FILE puts each record on one line", ErrNotLines)
 	case errors.As(err, &syntax):
-		return fmt.Errorf("the line is not a record, because it is not JSON from %.20q on", text[max(syntax.Offset-1, 0):])
+		return fmt.Errorf("the line is not a record, because it has invalid JSON at %.20q", text[max(syntax.Offset-1, 0):])
 	}
 
 	// The line starts with valid JSON, so the fault is in a member or in what follows.
@@ -95,7 +95,7 @@ func diagnose(text []byte, err error) error {
 		return errors.New("the line has several records: put each on a line of its own. " +
 			"If curl sends the file, use --data-binary, because -d removes the newlines")
 	}
-	return fmt.Errorf("the line is not a record, because %.20q follows it: remove that", trailing)
+	return fmt.Errorf("the line is not a record, because %.20q follows the JSON object: remove that text", trailing)
 }
 
 // isUTF16 reports whether a line has a UTF-16 byte-order mark or a NUL byte, which JSON in UTF-8 never has.

@@ -12,7 +12,7 @@ func TestParseRejectsInvalidLines(t *testing.T) {
 	for text, word := range map[string]string{
 		"": "not a record", `{"key":7}`: `"key" must be a string`, `{"value":"v"}`: `no "key"`,
 		`{"key":"k","etag":"x"}`: "etag", "{\"key\":\"\xff\"}": "iconv -f CP1252", `{"key64":"%"}`: "not base64",
-		`{'key':'k'}`: `not JSON from "'key'`, `{"key":"k",}`: "not JSON from", `{"key":"k"},`: `"," follows it`, `{"key":"k"}{"key":"l"}`: "--data-binary",
+		`{'key':'k'}`: `invalid JSON at "'key'`, `{"key":"k",}`: "invalid JSON at", `{"key":"k"},`: `"," follows the JSON object`, `{"key":"k"}{"key":"l"}`: "--data-binary",
 		`{"key":"k","ttl":-1}`: "must be positive",
 		`{"key":"k","ttl":-2}`: "ttl -2",
 	} {

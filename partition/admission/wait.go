@@ -8,7 +8,7 @@ import (
 )
 
 // ErrShed is the cause of a wait that was interrupted to free resources. The request may or may not have taken effect.
-var ErrShed = errors.New("too many requests wait at this node, so this one has made room for others")
+var ErrShed = errors.New("too many requests are blocked at this node, so this request was interrupted to free resources")
 
 // ConnKey is the context key under which a protocol stores the Conn of a request.
 type ConnKey struct{}

@@ -504,7 +504,7 @@ func TestCutIsClosedWhenSpaceIsLow(t *testing.T) {
 
 func TestErrorNamesNodeThatPreventsConsistentCut(t *testing.T) {
 	for want, edit := range map[string]func(*partition.Map){
-		"peer2 still imports":        func(m *partition.Map) { m.Peers[1].Importing = true },
+		"peer2 is still importing":   func(m *partition.Map) { m.Peers[1].Importing = true },
 		"peer2 has an older release": func(m *partition.Map) { m.Level, m.Peers[1].Level = 4, 4 },
 	} {
 		synctest.Test(t, func(t *testing.T) {

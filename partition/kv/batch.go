@@ -136,7 +136,7 @@ func (s *Service) slotsFor(ops int) int { return min(1+ops/opsPerSlot, s.limits.
 // ReadLarge reads a large value that Execute omitted. The caller must close the Value.
 func (b *Batch) ReadLarge(ctx context.Context, op *BatchOp) (Value, error) {
 	if op.Result.Record.LeftOut == 0 { // only a read that passed Execute's permission check can have left a value out
-		return Value{}, errorf(Invalid, "no value was left out")
+		return Value{}, errorf(Invalid, "the operation has no large value to read")
 	}
 	return b.service.read(ctx, op.Key, nil)
 }

@@ -36,9 +36,9 @@ func (t *Transaction) Add(op *BatchOp) error {
 	need := WriteKeys
 	switch kind := op.Op.Kind; {
 	case len(t.lines) == txn.MaxLines:
-		return errorf(TooLarge, "a transaction has at most %d operations", txn.MaxLines)
+		return errorf(TooLarge, "a transaction may have at most %d operations", txn.MaxLines)
 	case t.keys[op.Key]:
-		return errorf(Invalid, "the key %q occurs twice: put its condition into its other operation", excerpt.Of(op.Key))
+		return errorf(Invalid, "the key %q occurs twice: a transaction allows one operation per key, which may have a condition", excerpt.Of(op.Key))
 	case kind == 0 && !op.Read && op.Op.Condition.Always():
 		return errorf(Invalid, "a check needs a condition: if-match or if-none-match")
 	case kind == 0:
@@ -96,7 +96,7 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 	return s.transact(ctx, &txn.Request{Lines: t.lines, IdempotencyKey: idempotencyKey, Client: s.NameOf(t.caller)})
 }
 
-var errNoTransactor = errorf(Unsupported, "this server has no transactions and no idempotency keys")
+var errNoTransactor = errorf(Unsupported, "this server does not support transactions or idempotency keys")
 
 // transact calls Transactor.Transact while holding slots of Limits.Requests.
 func (s *Service) transact(ctx context.Context, req *txn.Request) (txn.Response, error) {

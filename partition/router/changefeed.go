@@ -146,7 +146,7 @@ func (f *changefeed) run(ctx context.Context) error {
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		case <-f.r.ctx.Done():
-			err = fmt.Errorf("%w: the node stops, or joins or leaves a cluster", partition.ErrUnavailable)
+			err = fmt.Errorf("%w: the node is stopping, or is joining or leaving a cluster", partition.ErrUnavailable)
 		}
 		if err != nil {
 			return err

@@ -49,6 +49,6 @@ func (r *Router) closeStamp(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := r.cfg.CloseStamp(ctx, r.NextStamp()); err != nil {
-		r.cfg.Logger.Debug("cannot advance the closed timestamp: watches resume from an older one", "error", err)
+		r.cfg.Logger.Debug("cannot advance the closed timestamp: watches resume from an older checkpoint", "error", err)
 	}
 }

@@ -70,7 +70,7 @@ func (r *Router) openCut(ctx context.Context, level partition.Level, afterPause 
 func (r *Router) tryCut(ctx context.Context, routes *Routes, steps []rpc.CutStepKind) (cut txn.Increment, failedAt partition.ID, err error) {
 	for _, peer := range routes.Peers {
 		if peer.Importing { // an import copies keys one by one, so a cut could split the node's earlier transactions
-			return cut, 0, fmt.Errorf("%w: node %s still imports the data that it has joined with", partition.ErrUnavailable, peer.Name)
+			return cut, 0, fmt.Errorf("%w: node %s is still importing its keys after a join", partition.ErrUnavailable, peer.Name)
 		}
 	}
 

@@ -49,7 +49,7 @@ func (rt *retrier) routes() (*Routes, error) {
 	case up:
 		return routes, nil
 	case rt.r.ctx.Err() != nil:
-		return nil, fmt.Errorf("%w: the node stops", partition.ErrUnavailable)
+		return nil, fmt.Errorf("%w: the node is stopping", partition.ErrUnavailable)
 	}
 	return nil, fmt.Errorf("%w: the partition map does not show this node yet", partition.ErrUnavailable)
 }

@@ -295,8 +295,9 @@ func (r *Router) Finish(ctx context.Context, a txn.Attempt, keys [][]byte) (fini
 	committed, err := txn.Finish(&Session{r: r, caller: rpc.NewCaller(ctx), routes: routes}, a, keys, err != nil)
 	mayBeLost := a.Cluster == routes.Cluster && a.Term < partition.Term(routes.Table[a.Home].LostAt())
 	if err == nil && !committed && mayBeLost {
-		r.cfg.Logger.Warn("a transaction is given up, because its decision may have been among the writes that a partition has lost: "+
-			"check these keys, which may lack their part of it", "keys", shellWords(keys), "decided_in", a.Home)
+		r.cfg.Logger.Warn("a transaction was aborted, but its commit may have been among a partition's lost writes: "+
+			"the transaction may not have been applied to these keys, so check their values",
+			"keys", shellWords(keys), "decided_in", a.Home)
 	}
 	return err == nil, err
 }

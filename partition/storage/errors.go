@@ -39,9 +39,9 @@ var (
 )
 
 // remedy is the advice to the operator for corruption that makes the whole store unusable.
-const remedy = "restart the node, since a read error may pass; if this error returns, move the whole data directory " +
-	"(--data-dir) aside and keep it, and start the node under its name with an empty one; " +
-	"if other nodes have its data, let it join them, else restore a backup (dht restore)"
+const remedy = "restart the node, because a read error may be temporary; if the error persists, " +
+	"move the whole data directory (--data-dir) aside and keep it, and start the node with the same --name and an empty directory; " +
+	"then let it rejoin the cluster if other nodes have its data, or else restore a backup (dht restore)"
 
 // corruptStoreError returns an ErrCorrupt for the whole store, with the remedy.
 func corruptStoreError(format string, args ...any) error {

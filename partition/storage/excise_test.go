@@ -262,7 +262,7 @@ func TestCorruptNodeMetadataIsNotRepairable(t *testing.T) {
 
 func expectAdvice(t *testing.T, err error) {
 	t.Helper()
-	if !errors.Is(err, storage.ErrCorrupt) || !strings.Contains(err.Error(), "start the node under its name") {
+	if !errors.Is(err, storage.ErrCorrupt) || !strings.Contains(err.Error(), "start the node with the same --name") {
 		t.Fatalf("got %v, want %v with advice", err, storage.ErrCorrupt)
 	}
 }

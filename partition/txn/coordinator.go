@@ -40,8 +40,8 @@ type Cluster interface {
 }
 
 var (
-	errAborted = fmt.Errorf("%w: the attempt was aborted, as after a failover", partition.ErrUnavailable)
-	errTooLate = fmt.Errorf("%w: the request could not be decided within %v", partition.ErrUnavailable, Timeout)
+	errAborted = fmt.Errorf("%w: the transaction attempt was aborted, for example by a failover", partition.ErrUnavailable)
+	errTooLate = fmt.Errorf("%w: the request could not be committed within %v", partition.ErrUnavailable, Timeout)
 	errNoTurn  = fmt.Errorf("%w: the transaction was still queued behind others on the same keys", partition.ErrUnavailable)
 )
 

@@ -52,4 +52,4 @@ type View struct {
 }
 
 // ErrViewLost means that a cut cannot be read to its end. The caller must open a new cut.
-var ErrViewLost = errors.New("the view of the consistent backup is lost")
+var ErrViewLost = errors.New("the snapshot of the consistent backup is lost")

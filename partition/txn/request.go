@@ -45,8 +45,9 @@ type reorderedError struct{}
 func (reorderedError) Unwrap() error { return ErrIdempotencyKeyReused }
 
 func (reorderedError) Error() string {
-	return "a request with this idempotency key has taken effect, and had other lines or another order: nothing was changed now; " +
-		"if this is a repeat, keep the idempotency key and send the lines in their first order, which matters until all nodes are upgraded"
+	return "a request with this idempotency key has already taken effect, but its lines were different or in another order: " +
+		"nothing was changed now; if this is a retry, keep the idempotency key and send the lines in their original order (the order " +
+		"matters until all nodes are upgraded)"
 }
 
 // Request is a transaction.

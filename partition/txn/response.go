@@ -58,7 +58,8 @@ func (co *coordinator) readAnchorAgain(res *Result) error {
 	key := co.keyOf(co.anchor)
 	again, err := Execute(co.cluster, &Request{Lines: []Line{{Op: partition.Op{Key: key}, Get: true}}})
 	if err != nil || again.Results[0].Stamp != res.Stamp {
-		return fmt.Errorf("%w: the transaction has taken effect, but the value that it read of %.100q is lost; an idempotency key would keep it",
+		return fmt.Errorf("%w: the transaction has taken effect, but the value that it read from %.100q can no longer be returned; "+
+			"an idempotency key prevents this in future transactions",
 			partition.ErrUnknown, key)
 	}
 	res.Value = again.Results[0].Value

@@ -12,7 +12,7 @@ import (
 )
 
 // corruptionAdvice is part of the message that a node logs when it exits because of corruption that it cannot repair.
-const corruptionAdvice = "start the node under its name"
+const corruptionAdvice = "start the node with the same --name"
 
 var corruptionFaults = []fault{
 	{"damage: flip a bit in a table", isScrubbedSoon, corruptSSTable},

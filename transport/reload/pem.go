@@ -50,7 +50,7 @@ func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 }
 
 // errCorruptBlock reports a PEM block that pem.Decode has skipped.
-var errCorruptBlock = errors.New("the certificate or key here is ignored, because a character or a line of it is wrong")
+var errCorruptBlock = errors.New("the certificate or key here is ignored, because its PEM encoding is invalid")
 
 // skippedLine detects a corrupt block in text, which pem.Decode skips without an error. It returns the index of the
 // first BEGIN or END line, or -1 if no block was skipped. found says that text ends with a decoded block.

@@ -108,7 +108,7 @@ func (f *Files[T]) recordErr(err error) {
 	case err == nil:
 		f.logger.Info("the changed file is valid again", "file", strings.Join(f.paths, ", "))
 	case *prev == nil || (*prev).Error() != err.Error():
-		f.logger.Error("cannot use a changed file, or a part of it: correct it", "error", err)
+		f.logger.Error("a changed file is invalid or unreadable, so all or part of it is ignored: correct the file", "error", err)
 	}
 }
 

@@ -86,7 +86,7 @@ func describeRequestError(e *client.Error) string {
 		text += maxValueAdvice
 	case e.Code != "": // the node's message already says what to do
 	case strings.HasPrefix(text, "<"): // an HTML error page
-		text = fmt.Sprintf("a proxy responds with %q: give the address of the node itself with --addr", http.StatusText(e.Status))
+		text = fmt.Sprintf("a proxy responded with %q: give the address of the node itself with --addr", http.StatusText(e.Status))
 	case strings.Contains(text, "HTTP request to an HTTPS server"): // net/http's error message
 		text = "this node speaks https: write --addr https://HOST:PORT"
 	}
@@ -124,7 +124,8 @@ func describeConnError(err error) string {
 
 func describeCertificateError(e *tls.CertificateVerificationError) string {
 	if wrongName, ok := errors.AsType[x509.HostnameError](e); ok {
-		return fmt.Sprintf("the node's certificate is not valid for %q: use a name or address that it has, or add this one to it", wrongName.Host)
+		return fmt.Sprintf("the node's certificate is not valid for %q: use a name or address that the certificate lists, "+
+			"or add this name to the certificate", wrongName.Host)
 	}
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](e); ok && invalid.Reason == x509.Expired {
 		return fmt.Sprintf("the node's certificate is not trusted: %v. Renew the certificate, or check this machine's clock", e.Err)

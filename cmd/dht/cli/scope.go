@@ -45,7 +45,7 @@ func (p *Program) Connect(cmd *cobra.Command, r *Remote, scope Scope, body func(
 			c = p.firstResponding(ctx, addresses)
 			defer c.Close()
 		default:
-			p.Warnf("this command is about one node, so it goes to the first address: %s", c.Address())
+			p.Warnf("this command applies to one node, so it uses the first address: %s", c.Address())
 		}
 
 		return body(ctx, c)
@@ -96,8 +96,8 @@ func (p *Program) keysClient(ctx context.Context, addresses []string) *client.Cl
 }
 
 func (p *Program) warnLeft(who, address string) {
-	p.Warnf("warning: %s has left its cluster, so its keys are its own. Name another node with --addr. "+
-		"To use this one alone: dht leave --alone --addr %s", who, shell.Quote(address))
+	p.Warnf("warning: %s has left its cluster, so it no longer serves the cluster's data. Name another node with --addr. "+
+		"To use the node standalone: dht leave --alone --addr %s", who, shell.Quote(address))
 }
 
 func hasLeft(notReady *client.Error) bool {
@@ -132,7 +132,7 @@ func (p *Program) firstResponding(ctx context.Context, addresses []string) *clie
 	}
 
 	if first > 0 {
-		p.Warnf("no response from a member at %s, so this goes to %s", strings.Join(addresses[:first], ", "), addresses[first])
+		p.Warnf("no response from a member at %s, so this command uses %s", strings.Join(addresses[:first], ", "), addresses[first])
 		addresses = slices.Concat(addresses[first:], addresses[:first])
 	}
 	return client.New(addresses[0], addresses[1:]...)

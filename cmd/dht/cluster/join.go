@@ -50,8 +50,9 @@ If the damaged node is your only node, start it again and join it to a new node 
 		report, err := c.Join(ctx, peers)
 		stopReports()
 		if report.Damaged > 0 {
-			p.Warnf("warning: the node's disk is damaged, so the join has left out %s, which its log names: "+
-				"restore the last point from before, with dht restore --at", english.Count(report.Damaged, "range of keys", "ranges of keys"))
+			p.Warnf("warning: the join skipped %s because the node's data is corrupt (see the node's log). "+
+				"Use dht restore --at to restore the last point from before the join",
+				english.Count(report.Damaged, "range of keys", "ranges of keys"))
 		}
 
 		switch {

@@ -33,7 +33,7 @@ func TestJoinWarnsAboutCorruptionWithJSONOutput(t *testing.T) {
 
 	got := dht.Run(t, "", nil, "join", "-o", "json", "--addr", node.Listener.Addr().String(), "localhost:9877")
 
-	if got.Status != 0 || !strings.Contains(got.Stderr, "left out 2 ranges of keys") || !strings.Contains(got.Stdout, `"damaged"`) {
+	if got.Status != 0 || !strings.Contains(got.Stderr, "skipped 2 ranges of keys") || !strings.Contains(got.Stdout, `"damaged"`) {
 		t.Errorf("got %+v", got)
 	}
 }

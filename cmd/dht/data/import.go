@@ -185,12 +185,12 @@ func (i *importer) write(ctx context.Context) error {
 	case readErr == nil:
 		return nil
 	case isLong && i.source.Plain:
-		return fmt.Errorf("%w. %s before it done, %s; to resume after it, import the output of tail -n +%d FILE with the same flags",
+		return fmt.Errorf("%w. Before that line: %s done, %s; to resume after it, import the output of tail -n +%d FILE with the same flags",
 			readErr, i.done(), i.count.Failures(), long.Line+1)
 	case i.count.Keys == 0:
 		return fmt.Errorf("nothing was written: %w", readErr)
 	}
-	return fmt.Errorf("%w; %s before it done, %s, and the rest was not read", readErr, i.done(), i.count.Failures())
+	return fmt.Errorf("%w. Before this error: %s done, %s; the rest was not read", readErr, i.done(), i.count.Failures())
 }
 
 // interrupted wraps a request error with the counts so far. It advises how to continue only if that writes no row twice.
@@ -228,7 +228,8 @@ func (i *importer) summarize(output cli.OutputFormat, dryRun bool) error {
 	switch {
 	case err != nil:
 		result["duplicates"] = nil
-		i.note(fmt.Sprintf("at least %s an earlier key%s. To count all, set TMPDIR to a directory with room: %v", repeat, i.example, err))
+		i.note(fmt.Sprintf("at least %s an earlier key%s. To count all duplicates, set TMPDIR to a directory with more space: %v",
+			repeat, i.example, err))
 	case duplicates > 0:
 		i.note(fmt.Sprintf("%s an earlier key%s: the later one wins", repeat, i.example))
 	}

@@ -65,7 +65,7 @@ func (f *importFlags) options() (o importfile.Options, err error) {
 	switch {
 	case f.separator == "":
 	case o.Format != "" && o.Format != importfile.CSV && o.Format != importfile.TSV:
-		return o, fmt.Errorf("%w: --separator is for tables, and not for --format %s", cli.ErrUsage, o.Format)
+		return o, fmt.Errorf("%w: --separator applies only to CSV and TSV, not to --format %s", cli.ErrUsage, o.Format)
 	case f.separator == "tab", f.separator == `\t`:
 		o.Separator = '\t'
 	case len(f.separator) == 1 && !strings.ContainsAny(f.separator, "\"\r\n"):

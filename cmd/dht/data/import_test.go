@@ -67,7 +67,7 @@ func TestImportWritesEachFormat(t *testing.T) {
 	})
 	t.Run("a late break says what is done", func(t *testing.T) {
 		got := n.Run(t, `[{"id":"early"},`+strings.Repeat(" ", 300<<10)+`{"id":"la`, "import", "-", "--key", "id")
-		if got.Status != cli.ExitError || !strings.Contains(got.Stderr, "truncated") || !strings.Contains(got.Stderr, "1 row before it done") {
+		if got.Status != cli.ExitError || !strings.Contains(got.Stderr, "truncated") || !strings.Contains(got.Stderr, "Before this error: 1 row done") {
 			t.Errorf("got %+v", got)
 		}
 		n.Run(t, "", "get", "early").Expect(t, "get", cli.ExitOK, `{"id":"early"}`)

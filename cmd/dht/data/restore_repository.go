@@ -86,7 +86,7 @@ func (r *restore) selectPoint(ctx context.Context, store objstore.Store) (reposi
 		r.Warnf("warning: --at %s is in the future, so check its time zone: the current time is %s", r.at.text, time.Now().UTC().Format(time.RFC3339))
 	}
 	r.point = point.Time.Format(repository.TimeFormat)
-	r.Warnf("using the point of %s", r.point)
+	r.Warnf("using the restore point of %s", r.point)
 	r.warnOfLosses(points, point)
 	return point, nil
 }

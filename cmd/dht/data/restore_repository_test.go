@@ -34,11 +34,11 @@ func TestRestoreFromARepository(t *testing.T) {
 	offline.Run(t, "", "restore", dir, "--check").Expect(t, "--check", cli.ExitOK, "2 points can be restored: "+early+" to "+late+"\n")
 
 	runAll(t, n, "del -r a/ --yes")
-	expectMessages(t, restore("--dry-run"), cli.ExitOK, "using the point of "+late, "2 keys would be written")
+	expectMessages(t, restore("--dry-run"), cli.ExitOK, "using the restore point of "+late, "2 keys would be written")
 	expectMessages(t, restore("--prefix a/3 -o json"), cli.ExitOK, `"restored": 1`, `"point": "`+late)
 	expectMessages(t, restore(""), cli.ExitOK)
 	expectState(t, n, second)
-	expectMessages(t, restore("--at 2999-01-01T00:00Z --dry-run"), cli.ExitOK, "is in the future", "using the point of "+late)
+	expectMessages(t, restore("--at 2999-01-01T00:00Z --dry-run"), cli.ExitOK, "is in the future", "using the restore point of "+late)
 	expectMessages(t, restore("--at 7d"), cli.ExitError, "the earliest is from "+early)
 	expectMessages(t, restore("--exact --yes --prefix a/ --at "+early), cli.ExitOK, "2 keys written, 1 deleted, 0 unchanged")
 	expectState(t, n, first)

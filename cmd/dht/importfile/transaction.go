@@ -65,7 +65,7 @@ func parseTransactionRecord(line int, text []byte, warnf func(format string, arg
 		warnf("line %d: the key is taken as the integer %s: to keep it as it is, put it in quotes", line, op.Key)
 	}
 	if o.tally.Changed[unitTTL] > 0 {
-		warnf("line %d: the ttl is rounded up to %v, because a record has whole seconds", line, op.TTL)
+		warnf("line %d: the ttl is rounded up to %v, because a record's TTL is in whole seconds", line, op.TTL)
 	}
 	return op, nil
 }

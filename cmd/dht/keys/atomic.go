@@ -87,7 +87,8 @@ func readTransaction(p *cli.Program, file string) (*transaction, error) {
 		return nil, err
 	}
 	if len(text) > maxTransactionBytes {
-		return nil, fmt.Errorf("a transaction has at most %d MiB: store large values under new keys first, and let the transaction refer to them", maxTransactionBytes>>20)
+		return nil, fmt.Errorf("a transaction may have at most %d MiB: store large values under new keys first, "+
+			"and let the transaction refer to them", maxTransactionBytes>>20)
 	}
 
 	var t transaction
@@ -110,7 +111,7 @@ func (t *transaction) add(line int, text []byte, op record.Operation) error {
 	case record.HasEmptyCondition(text): // probably an unset shell variable
 		return errors.New("the condition is empty: give a version or *, or leave it out")
 	case isBlindWrite && op.Version == 0 && record.HasETag(text):
-		return errors.New(`"etag" is no condition: put the version into "if-match", or leave it out`)
+		return errors.New(`"etag" is not a condition: put the version into "if-match", or leave it out`)
 	}
 
 	t.operations = append(t.operations, op)

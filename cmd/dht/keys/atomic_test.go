@@ -87,7 +87,7 @@ func TestAtomicRejectsBadInput(t *testing.T) {
 		first + `{"op":"add","key":"word","by":1}`:             `line 3, key "word"`,
 		"id,name\n1,Ada":                                       "line 1: ",
 		`[{"key":"a","value":"1"},`:                            "nothing was changed",
-		tooMany:                                                "line 130: a transaction has at most 128",
+		tooMany:                                                "line 130: a transaction may have at most 128",
 		first + strings.Repeat(" ", maxTransactionBytes):       "at most 1 MiB",
 	} {
 		if got := n.Run(t, text, "atomic"); got.Status != cli.ExitError || !strings.Contains(got.Stderr, want) || strings.Contains(got.Stderr, "import") {
@@ -153,7 +153,7 @@ func TestAtomicWarnsWhenItNormalizesInput(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	const unchanged = "\n" + `{"key":7,"value":"v","ttl":"30s"}`
 	for line, want := range map[string]string{
-		`{"key":"k","value":"v","ttl":"1500ms"}`: "dht: line 1: the ttl is rounded up to 2s, because a record has whole seconds\n",
+		`{"key":"k","value":"v","ttl":"1500ms"}`: "dht: line 1: the ttl is rounded up to 2s, because a record's TTL is in whole seconds\n",
 		`{"key":1.0,"value":"v"}`:                "dht: line 1: the key is taken as the integer 1: to keep it as it is, put it in quotes\n",
 	} {
 		got := n.Run(t, line+unchanged, "atomic")

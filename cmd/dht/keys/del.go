@@ -71,7 +71,7 @@ func (d *del) run(cmd *cobra.Command, args []string) error {
 	case d.all:
 		keys = []string{""}
 	case len(keys) > 1 && d.flags.ifVersion != 0:
-		return fmt.Errorf("%w: --if-version is for one key", cli.ErrUsage)
+		return fmt.Errorf("%w: --if-version applies only to a single key", cli.ErrUsage)
 	}
 
 	remove := d.deleteKey
@@ -93,7 +93,7 @@ func (d *del) run(cmd *cobra.Command, args []string) error {
 
 			switch {
 			case err != nil && d.deleted > 0:
-				return fmt.Errorf("%s deleted, but then: %w", english.Count(d.deleted, "key was", "keys were"), err)
+				return fmt.Errorf("%s deleted before this error: %w", english.Count(d.deleted, "key was", "keys were"), err)
 			case err != nil:
 				return err
 			case existed:

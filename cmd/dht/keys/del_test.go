@@ -39,7 +39,7 @@ func TestDelReportsDeletedCountOnError(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	n.Run(t, "", "put", "a", "v").Expect(t, "put", cli.ExitOK, "")
 	got := n.Run(t, "", "del", "a", "b", "--if-present")
-	if got.Status != cli.ExitConditionFailed || !strings.Contains(got.Stderr, `1 key was deleted, but then: stopped at "b"`) {
+	if got.Status != cli.ExitConditionFailed || !strings.Contains(got.Stderr, `1 key was deleted before this error: stopped at "b"`) {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -53,7 +53,7 @@ func TestDelPrefixReportsPartialOutcome(t *testing.T) {
 	}{
 		{"an unknown outcome", `{"status":200}` + "\n" + `{"status":504}`, false, cli.ExitUnknownOutcome, "1 key deleted, 0 failed, 1 with an unknown outcome"},
 		{"a refusal", `{"status":200}` + "\n" + `{"status":503}`, false, cli.ExitError, "1 key deleted, 1 failed"},
-		{"a listing that breaks off", `{"status":200}` + "\n" + `{"status":200}`, true, cli.ExitError, "2 keys were deleted, but then: no page"},
+		{"a listing that breaks off", `{"status":200}` + "\n" + `{"status":200}`, true, cli.ExitError, "2 keys were deleted before this error: no page"},
 		{"both", `{"status":200}` + "\n" + `{"status":504}`, true, cli.ExitUnknownOutcome, "no page"},
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -103,13 +103,13 @@ func (g *get) printKeys(cmd *cobra.Command, args []string) error {
 	case err != nil:
 		return err
 	case len(keys) > 1 && g.file != "":
-		return fmt.Errorf("%w: --file takes the value of one key", cli.ErrUsage)
+		return fmt.Errorf("%w: --file works only with a single key", cli.ErrUsage)
 	case *g.limit != 0:
 		return cli.FlagErrorf("%w: --limit needs --prefix", cli.ErrUsage)
 	case g.keyRange.IsSet():
 		return cli.FlagErrorf("%w: --after, --before and --reverse need --prefix", cli.ErrUsage)
 	case g.separator != "" && *g.format == cli.OutputJSON:
-		return cli.FlagErrorf("%w: with -o json each value has a line: leave --separator out", cli.ErrUsage)
+		return cli.FlagErrorf("%w: with -o json each value is on its own line: leave --separator out", cli.ErrUsage)
 	}
 
 	if g.flags.node.Timeout > 0 {

@@ -109,7 +109,7 @@ func readValue(p *cli.Program, arg []string, file string) ([]byte, error) {
 		return nil, fmt.Errorf("%w: give the value as an argument or with --file, not both", cli.ErrUsage)
 	case len(arg) > 0:
 		if arg[0] == "-" && isPipe(p.Stdin) {
-			fmt.Fprintln(p.Stderr, "dht: the value is '-', and the pipe is not read: to store standard input, leave VALUE out")
+			fmt.Fprintln(p.Stderr, "dht: storing the literal value '-', and ignoring standard input: to store standard input, leave VALUE out")
 		}
 		return []byte(arg[0]), nil
 	}

@@ -100,7 +100,7 @@ func runLocked(p *cli.Program, lock *client.Lock, argv []string) error {
 	unlockErr := unlock(lock)
 	switch {
 	case lost || errors.Is(unlockErr, client.ErrCondition):
-		return fmt.Errorf("%w: others may have held it before %s ended", client.ErrLockLost, argv[0])
+		return fmt.Errorf("%w: another client may have acquired it before %s ended", client.ErrLockLost, argv[0])
 	case cmd.ProcessState == nil:
 		fmt.Fprintln(p.Stderr, "dht:", err)
 		return cli.ExitStatus(exitNotStarted)

@@ -52,7 +52,7 @@ func TestLockDistinguishesUnreachableFromHeld(t *testing.T) {
 func TestLockReportsWhyItWaits(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	n.Run(t, "", "put", "k", "somebody else's").Expect(t, "put", cli.ExitOK, "")
-	for address, want := range map[string]string{n.Address: "it is held\n", harness.DeadAddress(t): "cannot request the lock"} {
+	for address, want := range map[string]string{n.Address: "which another client holds\n", harness.DeadAddress(t): "cannot request the lock"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		var shown clitest.Buffer

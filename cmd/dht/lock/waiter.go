@@ -79,7 +79,7 @@ func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration
 		return nil, cli.ExitStatus(exitUnavailable)
 	}
 
-	fmt.Fprintf(w.Stderr, "dht: others held the lock %q for %v\n", w.key, timeout)
+	fmt.Fprintf(w.Stderr, "dht: the lock %q is still held by another client after %v\n", w.key, timeout)
 	w.warnIfNoTTL()
 	return nil, cli.ExitStatus(cli.ExitConditionFailed)
 }
@@ -106,7 +106,7 @@ func (w *lockWaiter) reportWait(ctx context.Context) {
 			fmt.Fprintf(&term.Writer{To: w.Stderr}, "dht: cannot request the lock %q, retrying: %s\n", w.key, cli.DescribeError(err, false))
 		}
 		if isHeld && !wasHeld {
-			w.Noticef("waiting for the lock %q: it is held", w.key)
+			w.Noticef("waiting for the lock %q, which another client holds", w.key)
 			w.warnIfNoTTL()
 		}
 		wasHeld, wasFailing = isHeld, isFailing
@@ -117,7 +117,7 @@ func (w *lockWaiter) reportWait(ctx context.Context) {
 func (w *lockWaiter) warnIfNoTTL() {
 	if w.hasNoTTL && !w.warnedNoTTL {
 		w.warnedNoTTL = true
-		w.Warnf("the key %q has no TTL, so it never expires. It may hold data, not a lock: then give another KEY. To see its value: %s",
+		w.Warnf("the key %q has no TTL, so it never expires. If it holds data rather than a lock, give another KEY. To see its value: %s",
 			cli.Truncate(w.key), w.Advice("get", shell.Operand(w.key)))
 	}
 }

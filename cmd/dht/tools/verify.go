@@ -76,11 +76,11 @@ func Verify(p *cli.Program) *cobra.Command {
 		fmt.Fprintf(p.Stderr, "dht verify: %d clients use %d keys that start with %s through %s, for %v; Ctrl-C ends it early\n",
 			verifyKeys*verifyClients, verifyKeys, v.prefix, strings.Join(v.names(), ", "), duration)
 		if n := v.nodes.Load().cleartext; n > 0 {
-			fmt.Fprintf(p.Stderr, "dht verify: %d other nodes are not asked, since without TLS your token could be read on the way: "+
-				"name them, too, as in --addr HOST:PORT,HOST:PORT, or use https://\n", n)
+			fmt.Fprintf(p.Stderr, "dht verify: %d other nodes are skipped, because without TLS your token could be read in transit: "+
+				"list them explicitly, as in --addr HOST:PORT,HOST:PORT, or use https://\n", n)
 		}
 		if n := v.nodes.Load().uncertified; n > 0 {
-			fmt.Fprintf(p.Stderr, "dht verify: %d other nodes are not asked, since their certificate is not for their address: "+
+			fmt.Fprintf(p.Stderr, "dht verify: %d other nodes are skipped, because their certificates do not match their addresses: "+
 				"give their host names, too, as in --addr https://HOST:PORT,https://HOST:PORT\n", n)
 		}
 

@@ -174,8 +174,9 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 			"but requests time out: look for a CPU limit, swap, a frozen process or a bad network, on both sides",
 			partition.ErrNodesMissing, formatPeers(missing), formatPeers(lateVoters))
 	default:
-		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change: start them again with their data "+
-			"directories; %s; only if their data is lost, recover what is left: dht raft recover --addr %s",
+		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change: "+
+			"start the missing nodes again with their data directories; %s; only if their data is lost, "+
+			"recover from the surviving nodes: dht raft recover --addr %s",
 			partition.ErrNodesMissing, formatPeers(missing), moved, self)
 	}
 	return l

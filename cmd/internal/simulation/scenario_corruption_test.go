@@ -134,7 +134,7 @@ func TestLeaveStalledByCorruptionReportsTheCause(t *testing.T) {
 		leave := c.beginLeave("a")
 
 		c.awaitNotReady("a", admin.ErrLeaveStalled.Error())
-		expectWords(t, c.node("a").Ready(), "damaged", "dht leave --cancel a")
+		expectWords(t, c.node("a").Ready(), "corrupt", "dht leave --cancel a")
 		if reasons := c.status("b").Reasons; !strings.Contains(fmt.Sprint(reasons), "1 corrupt replica") {
 			t.Errorf("the leave hides the damage: %q", reasons)
 		}

@@ -25,7 +25,7 @@ func (c *cluster) tryGet(name, key string) error {
 }
 
 // remedies are in every error of a once it has lost b and c.
-var remedies = []string{"b (b:1)", "c (c:1)", "start them again", "dht raft recover --addr a:1"}
+var remedies = []string{"b (b:1)", "c (c:1)", "start the missing nodes again", "dht raft recover --addr a:1"}
 
 func TestQuorumLossFailsRequestsFast(t *testing.T) {
 	runSim(t, func(c *cluster) {
@@ -182,7 +182,7 @@ func TestClusterServesAgainWhenQuorumReturns(t *testing.T) {
 		restart := m.kill([]string{"a"})
 		restart("a")
 		time.Sleep(20 * time.Second)
-		c.expectErrorWithin(time.Second, "GET from a node that starts", func() error { return c.tryGet("a", "k") }, "b:1", "c:1", "start them again")
+		c.expectErrorWithin(time.Second, "GET from a node that starts", func() error { return c.tryGet("a", "k") }, "b:1", "c:1", "start the missing nodes again")
 		c.expectErrorWithin(time.Second, "leave of a node that starts", func() error { return c.nodes["a"].Leave(context.Background(), false) }, "b:1")
 		start("b")
 		for err := c.nodes["a"].Ready(); err != nil; err = c.nodes["a"].Ready() {
@@ -291,8 +291,8 @@ func TestRequestsFailFastWhenPrimaryRestartsWithoutQuorum(t *testing.T) {
 		m.kill([]string{"c", "d", "e"})
 		m.kill([]string{"b"})("b")
 		c.awaitQuorumLoss("a")
-		c.expectErrorWithin(4*time.Second, "GET", func() error { return c.tryGet("a", key) }, "c (c:1)", "start them again")
-		c.expectErrorWithin(4*time.Second, "PUT", func() error { return c.tryPut("a", key) }, "c (c:1)", "start them again")
+		c.expectErrorWithin(4*time.Second, "GET", func() error { return c.tryGet("a", key) }, "c (c:1)", "start the missing nodes again")
+		c.expectErrorWithin(4*time.Second, "PUT", func() error { return c.tryPut("a", key) }, "c (c:1)", "start the missing nodes again")
 	})
 }
 

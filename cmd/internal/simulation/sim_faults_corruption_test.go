@@ -28,7 +28,7 @@ var everyNodeState = []nodeState{whileRunning, whileStopped, whileKilled}
 
 const (
 	// replaceDiskAdvice must appear in the error of every node that cannot repair its files.
-	replaceDiskAdvice = "start the node under its name"
+	replaceDiskAdvice = "start the node with the same --name"
 	// scrubbedWithin is how soon after startup a node has scrubbed a small store, as most simulated stores are.
 	scrubbedWithin = 20 * time.Second
 	// repairTimeout is the timeout for a repair. It allows for a scrub under heavy load, and for network faults.

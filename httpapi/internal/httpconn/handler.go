@@ -50,7 +50,7 @@ func HasOverflowed(w http.ResponseWriter) bool {
 
 // ErrDeclined is the result of Decline. Do not count or log a declined request, because the client resends it over
 // plain HTTP.
-var ErrDeclined = errors.New("the value is too large for a shared connection")
+var ErrDeclined = errors.New("the value is too large for a multiplexed connection")
 
 // Decline discards the response, tells the client to retry over plain HTTP, and returns ErrDeclined. The request must
 // be multiplexed, and must have had no effect.

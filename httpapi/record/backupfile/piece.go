@@ -25,4 +25,4 @@ var ErrNoPieces = errors.New("the cluster cannot be backed up in pieces yet")
 // named like a full backup. The notice makes zstd and every release of dht reject it as a standalone backup.
 const PiecesNotice = "This backup is in pieces: give the whole repository to dht restore.\n"
 
-var errInPieces = errors.New("the file is only the end of a backup in pieces: restore from the repository that it belongs to")
+var errInPieces = errors.New("the file is only the last part of a backup that was saved in pieces: restore from the repository that it belongs to")

@@ -81,7 +81,7 @@ func Scan(file io.Reader, fn LineFunc) (*Contents, error) {
 	return c, nil
 }
 
-var errLacksKeys = fmt.Errorf("%w: it lacks keys", ErrDamaged)
+var errLacksKeys = fmt.Errorf("%w: some keys are missing", ErrDamaged)
 
 // Records reads the scanned file once more, and calls fn with each record of its complete snapshots.
 func (c *Contents) Records(file io.Reader, fn LineFunc) error {

@@ -506,7 +506,7 @@ func TestConsoleShowsNodesAndRing(t *testing.T) {
 	}
 	p.Await("#verdict", "Failing: no key can be read or written")
 	p.Await("#more-health", "3 of 4 nodes are down")
-	p.Await("#more-health", "recover what is left")
+	p.Await("#more-health", "recover from the surviving nodes")
 	p.Click("nav a:first-child")
 	p.Await("#peers tr:nth-child(3)", "down since")
 	awaitFit()

@@ -70,7 +70,7 @@ func TestCLILockDistinguishesHeldFromUnreachable(t *testing.T) {
 			}
 			return nil
 		})
-		harness.ExpectExit(t, r, harness.ExitConditionFailed, "others held the lock")
+		harness.ExpectExit(t, r, harness.ExitConditionFailed, "is still held by another client")
 	}
 	harness.RunCLI(t, n, harness.ExitOK, "put", "nightly", "the other machine")
 	expectHeld()

@@ -134,7 +134,7 @@ func TestVerifyOverTLSUsesHostNames(t *testing.T) {
 	harness.AwaitSettled(t, harness.JoinAll(t, nodes))
 	r := harness.Shell(t, `DHT_CA="$1" DHT_ADDR="$2" "$0" verify --time 1s`, ca.File("ca.crt"), fmt.Sprint("localhost:", nodes[0].Port))
 	if r.Exit != 0 || !strings.Contains(r.Stdout, "\n0 requests failed") ||
-		!strings.Contains(r.Stderr, "through peer1, peer2, for") || !strings.Contains(r.Stderr, "1 other nodes are not asked, since their certificate") {
+		!strings.Contains(r.Stderr, "through peer1, peer2, for") || !strings.Contains(r.Stderr, "1 other nodes are skipped, because their certificate") {
 		t.Errorf("got %+v", r)
 	}
 }

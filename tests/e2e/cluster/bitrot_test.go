@@ -47,7 +47,7 @@ func awaitRepair(t *testing.T, n *harness.Node, tables []string) (isRepaired boo
 	t.Helper()
 	must(t, harness.PollEvery(100*time.Millisecond, 2*time.Minute, func() error {
 		if !n.Running() {
-			n.AwaitLog("start the node under its name")
+			n.AwaitLog("start the node with the same --name")
 			return nil
 		}
 		if irreparable, _ := n.Metric("dht_damage_irreparable"); irreparable == 1 {

@@ -59,7 +59,7 @@ func TestQuorumLossIsReportedAndRecovered(t *testing.T) {
 	for _, n := range gone {
 		n.Kill()
 	}
-	remedies := []string{gone[0].Address(), gone[1].Address(), "start them again", "dht raft recover --addr " + survivor.Address()}
+	remedies := []string{gone[0].Address(), gone[1].Address(), "start the missing nodes again", "dht raft recover --addr " + survivor.Address()}
 	harness.AwaitUnready(t, survivor, remedies[3])
 	key := pairs.Keys()[0]
 	for _, line := range [][]string{{"get", key}, {"put", key, "new"}, {"leave"}, {"forget", gone[0].Name}} {

@@ -162,7 +162,7 @@ func TestRetriedTransactionsApplyOnceThroughoutUpgrade(t *testing.T) {
 		resp, _ := sendUpgradeLines(c.nodes[0], idempotencyKey, upgradeDebit, upgradeCredit) // the status tells
 		return resp
 	}
-	if resp := reordered("0"); resp.Status != http.StatusUnprocessableEntity || !strings.Contains(resp.Body, "first order") {
+	if resp := reordered("0"); resp.Status != http.StatusUnprocessableEntity || !strings.Contains(resp.Body, "original order") {
 		t.Errorf("a reordered repeat of the old level: got %d %q; want 422, and the advice to keep the order", resp.Status, resp.Body)
 	}
 	lastWithoutQuotes := strconv.Itoa(len(c.first) - 1)

@@ -106,7 +106,7 @@ func (p *production) joinDamaged(damaged, member *node) {
 	harness.ExpectExit(p.t, join, harness.ExitOK)
 
 	lost := len(p.shop.acknowledged) - strings.Count(p.run("export"), "\n")
-	if lost != 1 || !strings.Contains(join.Stderr, "has left out") {
+	if lost != 1 || !strings.Contains(join.Stderr, "the join skipped") {
 		p.t.Errorf("the join has lost %d keys, and says %q", lost, join.Stderr)
 	}
 }

@@ -23,8 +23,8 @@ const (
 	raftPrefix = "raft-"
 )
 
-const startEmptyAdvice = "check with dht status that the other nodes can read all keys, " +
-	"move the data directory aside and keep it, start the node under its name and let it join them"
+const startEmptyAdvice = "check with dht status that the other nodes can read all keys, move the data directory aside and keep it, " +
+	"then start the node with the same --name and let it rejoin the cluster"
 
 // Errors for a data directory that no node can start with.
 var (
