@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -150,7 +149,7 @@ func (c *Client) Keys(ctx context.Context) iter.Seq2[string, error] {
 		in := bufio.NewReader(resp.Body)
 		for {
 			line, err := lines.Read(in)
-			if errors.Is(err, io.EOF) && len(line) == 0 {
+			if err == io.EOF && len(line) == 0 { // not errors.Is, because the context's cause may wrap io.EOF
 				return
 			}
 

@@ -1,12 +1,14 @@
 package client_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"slices"
 	"testing"
+	"time"
 
 	"pipelinedht/httpapi/client"
 )
@@ -109,4 +111,21 @@ func TestListInReverseFetchesOnlyItsLimit(t *testing.T) {
 	if !slices.Equal(queries, want) {
 		t.Errorf("got the queries %q, want %q", queries, want)
 	}
+}
+
+func TestKeysFailsIfCancelledByAnotherCallsBrokenConnection(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) {
+			io.WriteString(w, "a\r\n")
+			http.NewResponseController(w).Flush()
+			time.Sleep(time.Minute)
+		})
+
+		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, &client.Error{Unknown: true, Err: io.EOF})
+		defer cancel()
+		var err error
+		for _, err = range c.Keys(ctx) {
+		}
+		expectKind(t, "Keys", err, client.ErrNotDone)
+	})
 }

@@ -285,7 +285,7 @@ func TestCancellationKeepsLockUntilUnlock(t *testing.T) {
 
 		err = lock.Unlock(ctx)
 		if owner, _ := n.read(); err != nil || owner != "" {
-			t.Errorf("Unlock returned %v and left the owner %q, want a release", err, owner)
+			t.Fatalf("Unlock returned %v and left the owner %q, want a release", err, owner)
 		}
 
 		if _, err := fakeNodeClient(t, n.ServeHTTP).Lock(t.Context(), "lock", time.Hour); err != nil {

@@ -2,10 +2,15 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"pipelinedht/httpapi/record"
 )
@@ -46,4 +51,32 @@ func TestRestoreWorkerBatchesRecordsInBoundedMemory(t *testing.T) {
 			t.Errorf("%d primaries: got %v after %d records in %d requests", primaries, err, sent, len(r.results))
 		}
 	}
+}
+
+func TestRejectedWorkerDoesNotHideAnotherWorkersUnknownWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeCluster{valueBytes: minSegment / 12} // two segments, for two workers
+		backup := mustBackUp(t, f.start(t), func() {})
+
+		var batches atomic.Int32
+		network := NewPipeNetwork(t)
+		c := network.Client(network.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method != http.MethodPost {
+				f.ServeHTTP(w, r)
+				return
+			}
+			io.Copy(io.Discard, r.Body)
+			if batches.Add(1) == 1 {
+				time.Sleep(time.Minute)
+			}
+			w.WriteHeader(http.StatusUnauthorized)
+		})))
+
+		var err error
+		for _, err = range c.Restore(t.Context(), backup, Restoring{Parallel: true}) {
+		}
+		if statusOf(err) != http.StatusUnauthorized || !errors.Is(err, ErrUnknown) {
+			t.Errorf("got %v, want the 401 with an unknown outcome", err)
+		}
+	})
 }
