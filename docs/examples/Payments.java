@@ -106,7 +106,9 @@ public final class Payments {
 
     /** A lock that expires 30 seconds after its last renewal. Its fencing token is the key's version. */
     record Lock(Cluster cluster, String key, long token) {
-        private static final String TTL = "30s";
+        private static final Duration TTL = Duration.ofSeconds(30);
+        // A frozen node must leave enough of the TTL to renew at another node.
+        private static final Duration RENEWAL_TIMEOUT = TTL.dividedBy(5);
 
         /** Blocks until the lock is acquired. */
         static Lock acquire(Cluster cluster, String key) throws IOException, InterruptedException {
@@ -114,7 +116,7 @@ public final class Payments {
                 var request = idempotentPost("process " + ProcessHandle.current().pid())
                         .header("If-None-Match", "*")
                         .header("Prefer", "wait=" + Cluster.ATTEMPT_TIMEOUT.toSeconds() / 2)
-                        .header("DHT-TTL", TTL);
+                        .header("DHT-TTL", TTL.toSeconds() + "s");
                 var response = cluster.send(keyPath(key), request);
                 if (response.statusCode() == 412) {
                     continue;
@@ -131,8 +133,8 @@ public final class Payments {
 
         /** Returns false if the lock is lost. Sends no idempotency key, because a replayed 200 would prove nothing. */
         boolean renew() throws IOException, InterruptedException {
-            var request = ifHeld().method("PATCH", BodyPublishers.noBody()).header("DHT-TTL", TTL);
-            return cluster.send(keyPath(key), request).statusCode() == 200;
+            var request = ifHeld().method("PATCH", BodyPublishers.noBody()).header("DHT-TTL", TTL.toSeconds() + "s");
+            return cluster.send(keyPath(key), request, RENEWAL_TIMEOUT).statusCode() == 200;
         }
 
         /** Releases the lock if it is still held. Only logs a failure, because the lock expires anyway. */
@@ -181,6 +183,11 @@ public final class Payments {
          * @throws IOException on any other result. A write may have taken effect nevertheless.
          */
         HttpResponse<String> send(String path, HttpRequest.Builder request) throws IOException, InterruptedException {
+            return send(path, request, ATTEMPT_TIMEOUT);
+        }
+
+        HttpResponse<String> send(String path, HttpRequest.Builder request, Duration attemptTimeout)
+                throws IOException, InterruptedException {
             request.setHeader("DHT-Cluster", clusterId);
             if (!token.isEmpty()) {
                 request.setHeader("Authorization", "Bearer " + token);
@@ -192,7 +199,7 @@ public final class Payments {
                 // HttpRequest's own timeout does not cover the response body, so wait on a future instead.
                 var attempt = http.sendAsync(request.uri(uri).build(), BodyHandlers.ofString(UTF_8));
                 try {
-                    var response = attempt.get(ATTEMPT_TIMEOUT.toMillis(), TimeUnit.MILLISECONDS);
+                    var response = attempt.get(attemptTimeout.toMillis(), TimeUnit.MILLISECONDS);
                     int status = response.statusCode();
                     if (status == 200 || status == 412) {
                         return response;
