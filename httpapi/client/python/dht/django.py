@@ -191,13 +191,13 @@ class Cache(BaseCache):
         keys = sorted(values)
         puts = (Op("put", key, _encode(values[key]), ttl=ttl) for key in keys)
 
-        with _table() as table:
+        with _bulk_call() as call:
             if ttl == 0:
-                _bulk_writer.write(table, (Op("delete", key) for key in keys))
+                _bulk_writer.write(call, (Op("delete", key) for key in keys))
             elif ttl and ttl % 1:  # A transaction would round the TTL up to whole seconds.
-                _write_each(table, puts)
+                _write_each(call, puts)
             else:
-                _bulk_writer.write(table, puts)
+                _bulk_writer.write(call, puts)
         return []
 
     def add(self, key: object, value: object, timeout: Optional[float] = DEFAULT_TIMEOUT,
@@ -245,14 +245,14 @@ class Cache(BaseCache):
             return table.delete(self._key(key, version))
 
     def delete_many(self, keys: Iterable[object], version: Optional[int] = None) -> None:
-        with _table() as table:
-            _delete_all(table, {self._key(key, version) for key in keys})
+        with _bulk_call() as call:
+            _delete_all(call, {self._key(key, version) for key in keys})
 
     def clear(self) -> None:
         # The prefix of another cache may begin with ours.
-        with _table() as table:
-            own = (key for key in table.keys(self._prefix) if _HASH.fullmatch(key, len(self._prefix)))
-            _delete_all(table, own)
+        with _bulk_call() as call:
+            own = (key for key in call.table.keys(self._prefix) if _HASH.fullmatch(key, len(self._prefix)))
+            _delete_all(call, own)
 
     async def aincr(self, key: object, delta: int = 1, version: Optional[int] = None) -> int:
         # Django's own would get and set, and so lose increments and the expiry.
@@ -279,8 +279,8 @@ class Cache(BaseCache):
 
         # delete_many always takes locks, so it could time out where Django's default method succeeds.
         deletes = [Op("delete", key) for key in sorted({self._key(key, version) for key in keys})]
-        with _table() as table:
-            await sync_to_async(_bulk_writer.write)(table, deletes)
+        with _bulk_call() as call:
+            await sync_to_async(_bulk_writer.write)(call, deletes)
 
     def _overrides(self, *methods: str) -> bool:
         """Reports whether one of these methods was replaced or patched. A bulk request would bypass it."""
@@ -315,6 +315,28 @@ def _decode(value: bytes) -> Any:
     return pickle.loads(value) if value.startswith(pickle.PROTO) else int(value)
 
 
+class _BulkCall:
+    """The progress of a cache method that writes in several requests."""
+
+    def __init__(self, table: Table) -> None:
+        self.table = table
+        self.has_written = False
+
+
+@contextlib.contextmanager
+def _bulk_call() -> Iterator[_BulkCall]:
+    """Raises Unknown for a failure midway, because any other TableError means that nothing took effect."""
+    with _table() as table:
+        call = _BulkCall(table)
+        try:
+            yield call
+        except TableError as error:
+            if call.has_written and not isinstance(error, Unknown):
+                text = f"only some of the keys were changed, because a later request failed: {error}"
+                raise Unknown(text, error.status, error.code) from error
+            raise
+
+
 class _BulkWriter:
     """Writes many keys in transactions, or individually while transactions are slow.
 
@@ -326,7 +348,7 @@ class _BulkWriter:
 
     _paused_until = 0.0  # by time.monotonic
 
-    def write(self, table: Table, writes: Iterable[Op]) -> None:
+    def write(self, call: _BulkCall, writes: Iterable[Op]) -> None:
         """Writes distinct keys. Pass them sorted, so that competing calls tend to conflict early."""
         limit = _MIN_OPERATIONS
         was_rejected = False
@@ -334,20 +356,20 @@ class _BulkWriter:
             while pending:
                 group, pending = pending[:limit], pending[limit:]
                 if was_rejected or len(group) < _MIN_OPERATIONS:
-                    _write_each(table, group)
+                    _write_each(call, group)
                 elif time.monotonic() < self._paused_until:
-                    _write_each(table, group)
+                    _write_each(call, group)
                     limit = _MIN_OPERATIONS
-                elif self._try_timed(table, group):
+                elif self._try_timed(call, group):
                     limit = _MAX_OPERATIONS
                 else:
-                    _write_each(table, group)
+                    _write_each(call, group)
                     was_rejected = True
 
-    def _try_timed(self, table: Table, group: list[Op]) -> bool:
+    def _try_timed(self, call: _BulkCall, group: list[Op]) -> bool:
         started = time.monotonic()
         try:
-            return _try_atomic(table, group)
+            return _try_atomic(call, group)
         finally:
             elapsed = time.monotonic() - started
             if elapsed > _SLOW_TRANSACTION:
@@ -357,12 +379,12 @@ class _BulkWriter:
 _bulk_writer = _BulkWriter()  # shared, because Django creates a Cache for each thread or request
 
 
-def _delete_all(table: Table, keys: Iterable[str]) -> None:
+def _delete_all(call: _BulkCall, keys: Iterable[str]) -> None:
     """Deletes distinct keys in transactions, which unlike batches are retried through a failover."""
     deletes = (Op("delete", key) for key in keys)
     while transaction := list(itertools.islice(deletes, _MAX_OPERATIONS)):
-        if not _try_atomic(table, transaction):
-            _write_each(table, itertools.chain(transaction, deletes))
+        if not _try_atomic(call, transaction):
+            _write_each(call, itertools.chain(transaction, deletes))
 
 
 def _groups(writes: Iterable[Op]) -> Iterator[list[Op]]:
@@ -381,10 +403,11 @@ def _groups(writes: Iterable[Op]) -> Iterator[list[Op]]:
         yield group
 
 
-def _try_atomic(table: Table, writes: list[Op]) -> bool:
+def _try_atomic(call: _BulkCall, writes: list[Op]) -> bool:
     """Runs a transaction. Returns False if it was rejected but individual writes may still succeed."""
     try:
-        table.atomic(writes)
+        call.table.atomic(writes)
+        call.has_written = True
     except Unknown:
         raise
     except TableError as error:
@@ -398,12 +421,13 @@ def _try_atomic(table: Table, writes: list[Op]) -> bool:
     return True
 
 
-def _write_each(table: Table, writes: Iterable[Op]) -> None:
+def _write_each(call: _BulkCall, writes: Iterable[Op]) -> None:
     for write in writes:
         if write.op == "put":
-            table.put(write.key, write.value, ttl=write.ttl)
+            call.table.put(write.key, write.value, ttl=write.ttl)
         else:
-            table.delete(write.key)
+            call.table.delete(write.key)
+        call.has_written = True
 
 
 def _hash(name: str) -> str:

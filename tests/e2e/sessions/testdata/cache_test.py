@@ -212,6 +212,16 @@ class Sync(unittest.TestCase):
             self.cache.set_many({"a": 2, **FILLER})
         self.assertEqual((self.cache.get("a"), atomic.call_count), (2, 1))
 
+    def test_bulk_write_that_fails_midway_is_unknown(self) -> None:
+        down = dht.TableError("down", 503, "no_quorum")
+        for bulk, single, keys in (("set_many", "put", 2), ("set_many", "atomic", 200),
+                                   ("delete_many", "atomic", 200)):
+            for results, kind in (([down], dht.TableError), ([mock.DEFAULT, down], dht.Unknown)):
+                with mock.patch.object(dht.Table, single, side_effect=results):
+                    with self.assertRaises(dht.TableError) as raised:
+                        getattr(self.cache, bulk)(dict.fromkeys(range(keys)))
+                self.assertEqual((type(raised.exception), raised.exception.code), (kind, "no_quorum"))
+
     def test_delete_many_of_one_key_uses_a_retryable_transaction(self) -> None:
         self.assertEqual(self.transaction_sizes(lambda: cache.delete_many([NAME])), [1])
 
