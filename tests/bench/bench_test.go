@@ -82,6 +82,15 @@ func TestClientBenchmarksPrintResultTables(t *testing.T) {
 	}
 }
 
+func TestRecoveryTimeIncludesRelapses(t *testing.T) {
+	offered := []int{100, 100, 100, 100}
+	for want, goodput := range [][]int64{{90, 100, 95, 100}, {89, 100, 100, 100}, {0, 0, 90, 90}, {0, 100, 50, 100}, {100, 100, 100, 0}} {
+		if got := secondsToRecover(offered, goodput); got != want {
+			t.Errorf("the goodput %v counts as recovered after %d s, want %d", goodput, got, want)
+		}
+	}
+}
+
 // installScriptPackages puts our clients into bin as build-apps.sh does, and takes Express from the global packages.
 func installScriptPackages(t *testing.T, bin string) {
 	t.Helper()

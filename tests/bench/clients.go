@@ -64,7 +64,7 @@ func parseClientsFlags(args []string) (settings, error) {
 	s := settings{partitions: 1024}
 	names := partNames(clientParts)
 	flags := flag.NewFlagSet("bench clients", flag.ContinueOnError)
-	only := flags.String("only", strings.Join(names, ","), "parts to run, separated by commas")
+	only := flags.String("only", strings.Join(names[:len(names)-optionalParts], ","), "parts to run, separated by commas; there is also recovery")
 	flags.Func("rows", "`regexp` that selects tables by their title, such as 'Get, 64 callers, plain'", s.setRows)
 	beside := flags.String("beside", strings.Join(otherStores, ","), "stores to compare with, separated by commas; the part scale needs control or release")
 	flags.IntVar(&s.rounds, "rounds", 5, "rounds of each row; its figures are their medians")

@@ -49,7 +49,7 @@ var parts = []part{
 	{"growth", measureGrowth}, {"quiet", measureQuietWatches}, {"moves", measureMoves}, {"builds", measureBuilds},
 }
 
-// optionalParts is the number of trailing entries in parts that run only if -only names them.
+// optionalParts is the number of trailing entries in parts and clientParts that run only if -only names them.
 const optionalParts = 1
 
 func main() {
