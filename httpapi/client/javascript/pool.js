@@ -6,6 +6,7 @@
 
 import http from "node:http"
 import https from "node:https"
+import { setImmediate } from "node:timers"
 
 import { Waiters } from "./queue.js"
 import { afterRunning } from "./waiting.js"
@@ -208,6 +209,9 @@ class Lane {
 		if (!request) return false
 
 		this.#served++
+		// The requests of one turn of the event loop leave together, as in sendAlone.
+		socket.cork()
+		setImmediate(() => socket.uncork())
 		request.onSocket(socket.ref())
 		this.#endUnneededDials()
 		return true
