@@ -129,7 +129,8 @@ func (r *retrier) runHedge(ctx context.Context, a *attempt, delay time.Duration,
 	if r.awaits(r.otherNode()) {
 		r.via = newConnection
 	}
-	if r.via == anyConnection && !a.node.hasServedWithin(delay) {
+	areBothStalled := a.node.isStalled() && r.otherNode().isStalled() // a hedge would only add to the cluster's backlog
+	if r.via == anyConnection && !a.node.hasServedWithin(delay) && !areBothStalled {
 		a.node.suspect() // exempt from maxHedgedCalls, since the load only moves to another node
 	} else if !isExempt && !r.hasHedgeSlot {
 		select {

@@ -342,3 +342,22 @@ func TestTransactionsQueuedForHotKeyAreRarelyHedged(t *testing.T) {
 		})
 	}
 }
+
+func TestFewCallsAreHedgedWhenEveryNodeHasBacklog(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		const calls = 200
+		all := m.grow(3)
+		setAll(all, behavior{work: time.Minute})
+		c := m.clientOf(all)
+
+		for range calls {
+			go callGet(m.deadline(time.Second), c)
+			time.Sleep(50 * time.Millisecond)
+		}
+		time.Sleep(time.Second)
+
+		if got := m.a.count("/db") + m.b.count("/db") + m.c.count("/db"); got > calls*3/2 {
+			t.Errorf("%d calls have sent %d requests", calls, got)
+		}
+	})
+}

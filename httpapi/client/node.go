@@ -72,6 +72,7 @@ type node struct {
 	lastReceived  time.Time     // when the node last sent any data
 	lastServed    time.Time     // time of the last response for keys, which unlike a probe needs a working cluster
 	lastForwarded time.Time     // when the node last served a call that avoided it
+	suspectedAt   time.Time     // when the node last became suspect
 	lastProbed    time.Time     // when the last probe ended
 	probing       chan struct{} // closed when the probe in flight ends; nil if there is none
 }
@@ -150,6 +151,13 @@ func (n *node) hasServedWithin(d time.Duration) bool {
 	return time.Since(n.lastServed) < d
 }
 
+// isStalled reports whether the node responds to probes, but has served no keys since it recently became suspect.
+func (n *node) isStalled() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.liveness == nodeHealthy && n.suspectedAt.After(n.lastServed) && time.Since(n.suspectedAt) < probeInterval
+}
+
 func (n *node) avoid() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -191,6 +199,7 @@ func (n *node) suspect() {
 	defer n.mu.Unlock()
 	if n.liveness == nodeHealthy {
 		n.liveness = nodeSuspect
+		n.suspectedAt = time.Now()
 		n.startProbeLocked()
 	}
 }
