@@ -41,27 +41,42 @@ func Raft(recoverDirectory DirectoryRecoverer) cli.Constructor {
 	}
 }
 
-const recoverHelp = "Recover a cluster that has permanently lost its Raft quorum. " +
-	"Each surviving node becomes a standalone cluster with\nall its complete replicas, and you then merge these clusters. " +
-	"Replicas that were out of sync may hold old data.\n\nDo not recover a node that is only cut off from a working quorum, " +
-	"because the other nodes would stop serving. Run\ndht status on the other nodes first. Recovery cannot be undone, " +
-	"so keep a copy of each data directory, taken while its\nnode is stopped. Do not stop a node that runs without --data-dir: " +
-	"it would lose its data.\n\n  1. Stop the clients. Until step 3 is done, each survivor serves only some of the keys.\n  2. " +
-	"Run dht raft recover --addr HOST:PORT for each survivor. The command shows what it would keep, " +
-	"and asks for\n     confirmation unless you give --yes.\n  3. Choose one survivor, and join the others to it with dht join. " +
-	"This merges their data. If two nodes have the same\n     key, the later write wins.\n  4. " +
-	"Start the clients.\n\nRecovery loses:\n  - the partitions for which no recovered node has a complete replica\n  - writes that only the " +
-	"lost nodes had, and writes with an unknown outcome\n  - deletes that a recovered replica missed: those keys come back, " +
-	"even if another node has the delete\n  - parts of unfinished transactions: " +
-	"the node logs each key whose write it discards\n\nStep 2 prints each node's Raft term and index. The node with the higher term, " +
-	"or with the same term and the higher\nindex, is more up to date.\n\nIf a node of the old cluster returns later, it serves no keys, " +
-	"and reports that the cluster was recovered. Recover and\njoin it in the same way. " +
-	"Do not start a majority of the old voters together, because they could revive the old cluster.\n\nIf a node cannot start because its " +
-	"Raft directory is corrupt, and no other node has its data, recover it offline:\n\n  1. Copy the node's data directory, DIR, " +
-	"and keep the copy.\n  2. Move DIR/raft-* out of DIR.\n  3. Run dht raft recover --data-dir DIR as the user that runs the node.\n  4. " +
-	"Start the node.\n\nA fenced node has stopped serving because its partition map differs from the cluster's. " +
-	"It may hold the only copy of\nsome writes. Do not join a fenced node back to the cluster after an offline recovery, " +
-	"because the join would skip its\nwrites. Follow \"Partition maps diverged\" in the manual (docs/operations/recovery.md) instead."
+const recoverHelp = `Recover a cluster that has permanently lost its Raft quorum. Each surviving node becomes a standalone cluster with
+all its complete replicas, and you then merge these clusters. Replicas that were out of sync may hold old data.
+
+Do not recover a node that is only cut off from a working quorum, because the other nodes would stop serving. Run
+dht status on the other nodes first. Recovery cannot be undone, so keep a copy of each data directory, taken while its
+node is stopped. Do not stop a node that runs without --data-dir: it would lose its data.
+
+  1. Stop the clients. Until step 3 is done, each survivor serves only some of the keys.
+  2. Run dht raft recover --addr HOST:PORT for each survivor. The command shows what it would keep, and asks for
+     confirmation unless you give --yes.
+  3. Choose one survivor, and join the others to it with dht join. This merges their data. If two nodes have the same
+     key, the later write wins.
+  4. Start the clients.
+
+Recovery loses:
+  - the partitions for which no recovered node has a complete replica
+  - writes that only the lost nodes had, and writes with an unknown outcome
+  - deletes that a recovered replica missed: those keys come back, even if another node has the delete
+  - parts of unfinished transactions: the node logs each key whose write it discards
+
+Step 2 prints each node's Raft term and index. The node with the higher term, or with the same term and the higher
+index, is more up to date.
+
+If a node of the old cluster returns later, it serves no keys, and reports that the cluster was recovered. Recover and
+join it in the same way. Do not start a majority of the old voters together, because they could revive the old cluster.
+
+If a node cannot start because its Raft directory is corrupt, and no other node has its data, recover it offline:
+
+  1. Copy the node's data directory, DIR, and keep the copy.
+  2. Move DIR/raft-* out of DIR.
+  3. Run dht raft recover --data-dir DIR as the user that runs the node.
+  4. Start the node.
+
+A fenced node has stopped serving because its partition map differs from the cluster's. It may hold the only copy of
+some writes. Do not join a fenced node back to the cluster after an offline recovery, because the join would skip its
+writes. Follow "Partition maps diverged" in the manual (docs/operations/recovery.md) instead.`
 
 func recoverCommand(p *cli.Program, recoverDirectory DirectoryRecoverer) *cobra.Command {
 	var r cli.Remote

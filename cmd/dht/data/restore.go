@@ -12,16 +12,21 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-const restoreHelp = "Write the keys of a backup into the cluster. DIR is a backup repository: a directory or s3://bucket/path. " +
-	"The command\nuses its latest restore point, or the point that --at selects. If FILE is '-', the backup is read from standard input. " +
-	"If\nthe backup is corrupt, nothing is written.\n\nBy default, a key that was changed after the backup keeps its newer value, " +
-	"and a key that was deleted comes back. Keys that\nare not in the backup are not touched. " +
-	"Clients can keep working during the restore.\n\n--overwrite also replaces newer values. --exact returns the cluster, or the prefix, " +
-	"to its state at the backup: it deletes\nthe keys that the backup lacks, and rewrites the keys that differ, with new versions. " +
-	"That is not atomic, so stop the\nwriters first. --exact counts the changes and asks for confirmation. " +
-	"Without a terminal it requires --yes.\n\nBoth flags discard writes that may exist nowhere else. Check with --dry-run first, " +
-	"and back up the cluster to a new file.\n\nIf a restore is interrupted, run it again. It skips the keys that are already restored. " +
-	"With a repository, add --at with\nthe time that the first run printed, because there may be newer points by then."
+const restoreHelp = `Write the keys of a backup into the cluster. DIR is a backup repository: a directory or s3://bucket/path. The command
+uses its latest restore point, or the point that --at selects. If FILE is '-', the backup is read from standard input. If
+the backup is corrupt, nothing is written.
+
+By default, a key that was changed after the backup keeps its newer value, and a key that was deleted comes back. Keys that
+are not in the backup are not touched. Clients can keep working during the restore.
+
+--overwrite also replaces newer values. --exact returns the cluster, or the prefix, to its state at the backup: it deletes
+the keys that the backup lacks, and rewrites the keys that differ, with new versions. That is not atomic, so stop the
+writers first. --exact counts the changes and asks for confirmation. Without a terminal it requires --yes.
+
+Both flags discard writes that may exist nowhere else. Check with --dry-run first, and back up the cluster to a new file.
+
+If a restore is interrupted, run it again. It skips the keys that are already restored. With a repository, add --at with
+the time that the first run printed, because there may be newer points by then.`
 
 // restoreRetryMinutes is how long a restore retries failed requests. A restore may take hours, so it should survive the
 // reboot of a machine.
