@@ -74,6 +74,6 @@ func TestJoinSkipsOldKeysWithReservedPrefix(t *testing.T) {
 		c.start("b")
 		c.join("a", "b")
 		expectWords(t, c.send("b", "GET", "/db/ordinary", "").Body, "v")
-		log.expect(t, "level=ERROR", "reserved", "is lost")
+		log.expect(t, "level=ERROR", "reserved", "is lost", "key=%FF%9CA%E7")
 	})
 }

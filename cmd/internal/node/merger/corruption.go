@@ -10,6 +10,7 @@ import (
 	"sort"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/kv"
 	"pipelinedht/partition/storage"
 )
@@ -46,7 +47,7 @@ func (mg *Merger) skipCorruption(ctx context.Context, replica storage.Replica, c
 		next.Partition++
 	}
 	mg.Log.Error("part of this node's old data is corrupt: it cannot be imported into the cluster, and is lost",
-		"partition", replica.Partition, "after", string(start), "through", string(end), "error", cause)
+		"partition", replica.Partition, "after", excerpt.ForShell(start), "through", excerpt.ForShell(end), "error", cause)
 
 	mg.mu.Lock()
 	defer mg.mu.Unlock()

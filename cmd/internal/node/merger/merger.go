@@ -15,6 +15,7 @@ import (
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
+	"pipelinedht/partition/excerpt"
 	"pipelinedht/partition/storage"
 	"pipelinedht/partition/txn"
 )
@@ -280,7 +281,7 @@ func (mg *Merger) writeIfPending(ctx context.Context, r record) error {
 	key := string(r.pos.Key)
 	if txn.IsHidden(key) { // every primary would reject this key
 		mg.Log.Error("a key written by an older release has a prefix that is now reserved: "+
-			"it cannot be written to the cluster, and is lost", "key", key)
+			"it cannot be written to the cluster, and is lost", "key", excerpt.ForShell(r.pos.Key))
 		return nil
 	}
 
