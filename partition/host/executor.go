@@ -16,7 +16,7 @@ import (
 // maxAttempts limits how often an operation rereads the store because of concurrent writes to its key or partition.
 const maxAttempts = 16
 
-var errBusyKey = fmt.Errorf("%w: the key kept changing because of concurrent writes", partition.ErrUnavailable)
+var errBusyKey = fmt.Errorf("%w: concurrent writes kept changing the key or its partition", partition.ErrUnavailable)
 
 // executor reads and writes the keys of which this node is the primary. It does the I/O and the waiting, and the core
 // makes the decisions.

@@ -41,7 +41,7 @@ type Cluster interface {
 
 var (
 	errAborted = fmt.Errorf("%w: the transaction attempt was aborted, for example by a failover", partition.ErrUnavailable)
-	errTooLate = fmt.Errorf("%w: the request could not be committed within %v", partition.ErrUnavailable, Timeout)
+	errTooLate = fmt.Errorf("%w: the request did not finish within %v", partition.ErrUnavailable, Timeout)
 	errNoTurn  = fmt.Errorf("%w: the transaction was still queued behind others on the same keys", partition.ErrUnavailable)
 )
 

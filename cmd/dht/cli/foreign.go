@@ -14,7 +14,7 @@ import (
 
 // foreignCommands maps commands of Redis, etcd, Consul and other tools to their equivalents here.
 var foreignCommands = map[string]string{
-	"ttl":       "dht get KEY -o json shows the TTL in seconds",
+	"ttl":       "dht get KEY -o json, which shows the TTL in seconds",
 	"pexpire":   "dht expire KEY TIME, with the unit ms after the number",
 	"persist":   "dht expire KEY none",
 	"getdel":    "dht get KEY --print-version, and then dht del KEY --if-version VERSION",

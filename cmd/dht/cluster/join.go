@@ -51,7 +51,7 @@ If the damaged node is your only node, start it again and join it to a new node 
 		stopReports()
 		if report.Damaged > 0 {
 			p.Warnf("warning: the join skipped %s because the node's data is corrupt (see the node's log). "+
-				"Use dht restore --at to restore the last point from before the join",
+				"Use dht restore --at to restore the last point from before the join, or from before dht forget if you ran that",
 				english.Count(report.Damaged, "range of keys", "ranges of keys"))
 		}
 

@@ -79,7 +79,7 @@ func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration
 		return nil, cli.ExitStatus(exitUnavailable)
 	}
 
-	fmt.Fprintf(w.Stderr, "dht: the lock %q is still held by another client after %v\n", w.key, timeout)
+	fmt.Fprintf(w.Stderr, "dht: cannot acquire the lock %q within %v: it was held by another client\n", w.key, timeout)
 	w.warnIfNoTTL()
 	return nil, cli.ExitStatus(cli.ExitConditionFailed)
 }

@@ -39,9 +39,9 @@ func ExplainRefusal(err error) string {
 			"or with valid certificates from the same CA; if you are adding a cluster's first secret, " +
 			"start the nodes that have the secret with --plain-nodes"
 	case http.StatusForbidden:
-		return "it has another --cluster-label, so it belongs to another deployment: check this node's --join and --cluster-label; " +
-			"if either node runs on a copied data directory, keep the labels different, " +
-			"and start copies of a majority of the voters with their own --join list"
+		return "it has another --cluster-label, so it belongs to another deployment: if either node runs on a copied data directory, " +
+			"keep the labels different, and start copies of a majority of the voters with their own --join list; " +
+			"otherwise check this node's --join and --cluster-label"
 	case http.StatusUpgradeRequired:
 		return "the nodes use different protocol versions, or an HTTP proxy is between them: run the same release on both, " +
 			"and let nodes reach each other directly"

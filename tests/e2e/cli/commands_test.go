@@ -70,7 +70,7 @@ func TestCLILockDistinguishesHeldFromUnreachable(t *testing.T) {
 			}
 			return nil
 		})
-		harness.ExpectExit(t, r, harness.ExitConditionFailed, "is still held by another client")
+		harness.ExpectExit(t, r, harness.ExitConditionFailed, "it was held by another client")
 	}
 	harness.RunCLI(t, n, harness.ExitOK, "put", "nightly", "the other machine")
 	expectHeld()

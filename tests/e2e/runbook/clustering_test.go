@@ -213,7 +213,7 @@ func TestRecoveryDrillOnClonedDisksDoesNotAffectProduction(t *testing.T) {
 	// clone's backup must be rejected, including when it retries.
 	p.backup.stop()
 	for range 2 {
-		harness.ExpectExit(t, drill.try("backup", p.repository), harness.ExitFailure, "may be a drill")
+		harness.ExpectExit(t, drill.try("backup", p.repository), harness.ExitFailure, "may be a copy made for a drill")
 	}
 	p.backup.start()
 	destroy(drill.nodes...)
