@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// initialTurns is the limit of a Turns that has been idle. It is low, because a backlog arrives all at once after a
+	// initialTurns is the limit of a group that has been idle. It is low, because a backlog arrives all at once after a
 	// stall, long before its first transaction reports any waste.
 	initialTurns = 4
 	// maxTurn is the time after which a transaction loses its turn, and continues without one. It may be waiting for
@@ -32,13 +32,27 @@ const (
 // turns depends on the keys, so it adapts like a congestion window: a wasteful transaction halves the limit, and any
 // other raises it by one if transactions are queued.
 //
+// Each group of overlapping transactions has its own limit and queue, so that a backlog on a hot or stuck key does not
+// delay transactions that overlap only on other keys.
+//
 // The zero value is ready to use, and is safe for concurrent use.
 type Turns struct {
-	mu    sync.Mutex
-	users map[uint64]int // for each key's hash, the number of running and queued transactions with that key
-	limit int
-	taken int
-	queue []*turn // oldest first; empty if taken < limit
+	mu   sync.Mutex
+	keys map[uint64]keyUse // by the key's hash
+}
+
+type keyUse struct {
+	users int        // running and queued transactions with the key
+	group *turnGroup // the group of the newest of them
+}
+
+// turnGroup is a set of transactions that are connected by shared keys. A transaction that overlaps with several groups
+// joins the largest, so groups that compete for the same keys soon become one.
+type turnGroup struct {
+	members int
+	limit   int
+	taken   int
+	queue   []*turn // oldest first; empty if taken < limit
 
 	// isTimingOut is set from when a queued transaction gives up until the queue is empty. The newest then go first,
 	// because each would otherwise start just before its deadline, when its client has already sent duplicates.
@@ -49,8 +63,9 @@ type Turns struct {
 // turn is one transaction's entry in a Turns.
 type turn struct {
 	hashes  []uint64
+	group   *turnGroup
 	granted chan struct{} // nil if the transaction needs no turn
-	expiry  *time.Timer   // non-nil while the turn counts in Turns.taken
+	expiry  *time.Timer   // non-nil while the turn counts in group.taken
 }
 
 // Await blocks until a transaction may lock keys, or returns the cause of ctx. The transaction must not hold any lock
@@ -81,26 +96,38 @@ func (ts *Turns) Await(ctx context.Context, keys [][]byte) (end func(wasWasteful
 func (ts *Turns) enter(t *turn) (mayRun bool) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	if ts.users == nil {
-		ts.users = make(map[uint64]int)
+	if ts.keys == nil {
+		ts.keys = make(map[uint64]keyUse)
 	}
 
-	overlaps := false
+	g := ts.groupForLocked(t.hashes)
+	g.members++
+	t.group = g
 	for _, hash := range t.hashes {
-		overlaps = overlaps || ts.users[hash] > 0
-		ts.users[hash]++
+		ts.keys[hash] = keyUse{users: ts.keys[hash].users + 1, group: g}
 	}
-	if !overlaps {
+	if g.members == 1 {
 		return true
 	}
 
-	if ts.taken == 0 {
-		ts.limit = initialTurns
+	if g.taken == 0 {
+		g.limit = initialTurns
 	}
 	t.granted = make(chan struct{})
-	ts.queue = append(ts.queue, t)
-	ts.grantLocked()
+	g.queue = append(g.queue, t)
+	ts.grantLocked(g)
 	return t.expiry != nil
+}
+
+// groupForLocked returns the largest group that uses any of the keys, or a new group.
+func (ts *Turns) groupForLocked(hashes []uint64) *turnGroup {
+	largest := new(turnGroup)
+	for _, hash := range hashes {
+		if use, ok := ts.keys[hash]; ok && use.group.members > largest.members {
+			largest = use.group
+		}
+	}
+	return largest
 }
 
 // leave removes t, whether it is queued or running.
@@ -108,21 +135,27 @@ func (ts *Turns) leave(t *turn, wasWasteful bool) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	for _, hash := range t.hashes {
-		ts.users[hash]--
-		if ts.users[hash] == 0 {
-			delete(ts.users, hash)
+		use := ts.keys[hash]
+		use.users--
+		if use.users == 0 {
+			delete(ts.keys, hash)
+		} else {
+			ts.keys[hash] = use
 		}
 	}
-	if place := slices.Index(ts.queue, t); place >= 0 {
-		ts.isTimingOut = true
-		ts.dequeueLocked(place)
+
+	g := t.group
+	g.members--
+	if place := slices.Index(g.queue, t); place >= 0 {
+		g.isTimingOut = true
+		g.dequeueLocked(place)
 	}
 
 	switch {
 	case wasWasteful:
-		ts.limit = max(ts.limit/2, 1)
-	case t.expiry != nil && len(ts.queue) > 0:
-		ts.limit++
+		g.limit = max(g.limit/2, 1)
+	case t.expiry != nil && len(g.queue) > 0:
+		g.limit++
 	}
 	ts.revokeLocked(t)
 }
@@ -134,29 +167,29 @@ func (ts *Turns) revokeLocked(t *turn) {
 	}
 	t.expiry.Stop()
 	t.expiry = nil
-	ts.taken--
-	ts.grantLocked()
+	t.group.taken--
+	ts.grantLocked(t.group)
 }
 
-func (ts *Turns) dequeueLocked(place int) *turn {
-	t := ts.queue[place]
-	ts.queue = slices.Delete(ts.queue, place, place+1)
-	if len(ts.queue) == 0 {
-		ts.isTimingOut = false
+func (g *turnGroup) dequeueLocked(place int) *turn {
+	t := g.queue[place]
+	g.queue = slices.Delete(g.queue, place, place+1)
+	if len(g.queue) == 0 {
+		g.isTimingOut = false
 	}
 	return t
 }
 
-func (ts *Turns) grantLocked() {
-	for len(ts.queue) > 0 && ts.taken < ts.limit {
-		ts.grants++
+func (ts *Turns) grantLocked(g *turnGroup) {
+	for len(g.queue) > 0 && g.taken < g.limit {
+		g.grants++
 		place := 0
-		if ts.isTimingOut && ts.grants%oldestEvery != 0 {
-			place = len(ts.queue) - 1
+		if g.isTimingOut && g.grants%oldestEvery != 0 {
+			place = len(g.queue) - 1
 		}
 
-		t := ts.dequeueLocked(place)
-		ts.taken++
+		t := g.dequeueLocked(place)
+		g.taken++
 		t.expiry = time.AfterFunc(maxTurn, func() {
 			ts.mu.Lock()
 			defer ts.mu.Unlock()

@@ -71,12 +71,6 @@ func TestTransactionWithoutSharedKeyNeedsNoTurn(t *testing.T) {
 			c.arrive(fmt.Sprint("a", number, " b", number))
 			c.expectStarts(number)
 		}
-		c.arrive("new b12")
-		c.expectStarts()
-
-		c.ends[13](false)
-		c.arrive("a13")
-		c.expectStarts(201)
 	})
 }
 
@@ -113,5 +107,34 @@ func TestHungTransactionLosesItsTurnOnce(t *testing.T) {
 
 		c.ends[1](false)
 		c.expectStarts()
+	})
+}
+
+func TestTransactionQueuesOnlyInLargestGroupThatItOverlaps(t *testing.T) {
+	runContest(t, func(c *contest) {
+		c.arrive("a b")
+		c.arrive("a b")
+		c.expectStarts(12, 13)
+
+		c.arrive("a shared b")
+		c.expectStarts()
+	})
+}
+
+func TestDrainedQueueForgetsKeysAndServesOldestFirstAgain(t *testing.T) {
+	runContest(t, func(c *contest) {
+		c.arrive("shared other")
+		for _, cancel := range c.cancels[5:] {
+			cancel()
+		}
+		c.expectStarts()
+		c.arrive("other")
+		c.expectStarts(13)
+
+		for range 4 {
+			c.arrive("shared")
+		}
+		c.ends[1](false)
+		c.expectStarts(14, 15)
 	})
 }

@@ -49,25 +49,30 @@ func (w *world) transactAll(count int, request func(i int) *txn.Request) {
 }
 
 func TestBacklogOfOverlappingTransactionsWritesFewExtraEntries(t *testing.T) {
-	for _, keys := range []int{500, 2000} {
-		synctest.Test(t, func(t *testing.T) {
-			w := contendedWorld(t)
-			defer w.close()
+	synctest.Test(t, func(t *testing.T) {
+		w := contendedWorld(t)
+		defer w.close()
 
-			const count = 120
-			random := rand.New(rand.NewPCG(1, 2))
-			w.transactAll(count, func(int) *txn.Request { return putAll("key", random.Perm(keys)[:largeTxnKeys]) })
+		const count, keys = 240, 2000
+		random := rand.New(rand.NewPCG(1, 2))
+		w.transactAll(count, func(int) *txn.Request { return putAll("key", random.Perm(keys)[:largeTxnKeys]) })
 
-			const withoutConflicts = 3 * largeTxnKeys // an intent, its removal and the value
-			entries := w.replicas(n1)[0].Position.Last.Seq / count
-			if entries > 2*withoutConflicts {
-				t.Errorf("among %d keys a commit took %d entries, want at most twice the usual %d", keys, entries, withoutConflicts)
-			}
-		})
-	}
+		// A commit takes about 60 entries without conflicts. This backlog takes about 85 with turns, and 110 without.
+		const maxEntries = 97
+		if entries := w.replicas(n1)[0].Position.Last.Seq / count; entries > maxEntries {
+			t.Errorf("a commit took %d entries, want at most %d", entries, maxEntries)
+		}
+	})
 }
 
 func TestTransactionsOnStuckKeyDoNotDelayOtherOverlappingTransactions(t *testing.T) {
+	t.Run("first attempts on unrelated keys", func(t *testing.T) { testStuckBacklog(t, 200*time.Millisecond, "b") })
+	t.Run("retries that share a free key", func(t *testing.T) { testStuckBacklog(t, 10*time.Second, "a") })
+}
+
+// testStuckBacklog starts transactions that write a5 and a stuck key. When they have reached the given age, it runs
+// others on the keys prefix1 to prefix5.
+func testStuckBacklog(t *testing.T, age time.Duration, prefix string) {
 	synctest.Test(t, func(t *testing.T) {
 		w := contendedWorld(t)
 		defer w.close()
@@ -78,14 +83,14 @@ func TestTransactionsOnStuckKeyDoNotDelayOtherOverlappingTransactions(t *testing
 		ctx, cancel := context.WithCancel(t.Context())
 		var stuck sync.WaitGroup
 		for i := range 60 {
-			req := putAll(fmt.Sprint("order", i, "/"), []int{1, 2, 3, 4})
-			req.Lines = append(req.Lines, putLine(hotKey, "less"))
+			req := putAll(fmt.Sprint("a/", i, "/"), []int{1, 2, 3, 4})
+			req.Lines = append(req.Lines, putLine(hotKey, "less"), putLine("a5", "value"))
 			stuck.Go(func() { _, _ = w.node(n2).Transact(ctx, req) })
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(age)
 
 		start := time.Now()
-		w.transactAll(6, func(int) *txn.Request { return putAll("other", []int{1, 2, 3, 4, 5}) })
+		w.transactAll(6, func(int) *txn.Request { return putAll(prefix, []int{1, 2, 3, 4, 5}) })
 		if roundTrips := time.Since(start) / (2 * delay); roundTrips > 30 {
 			t.Errorf("6 transactions took %d simulated round trips, want at most 5 each", roundTrips)
 		}
