@@ -25,8 +25,8 @@ type Result struct {
 // failure. Unlike in [Client.Atomic], each operation succeeds or fails on its own.
 //
 // BatchAll always returns one result per operation, in order. The error matches ErrUnknown if any write of the batch
-// took effect or may do so. In that case, retry only the operations whose own Result.Err matches ErrNotDone. Otherwise
-// the error matches ErrNotDone, and also ErrCondition if only conditions failed.
+// took effect or may do so. In that case, retry only the operations whose own Result.Err matches ErrNotDone but not
+// ErrCondition. Otherwise the error matches ErrNotDone, and also ErrCondition if only conditions failed.
 func (c *Client) BatchAll(ctx context.Context, operations []Op) ([]Result, error) {
 	results := make([]Result, 0, len(operations))
 	consumed := 0

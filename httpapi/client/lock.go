@@ -66,9 +66,9 @@ const lockGrace = 5 * time.Second
 // TryLock is like Lock, but fails with ErrCondition if other clients hold the lock throughout wait. With a wait of 0 or
 // less, it tries once. Unlike a deadline on ctx, wait does not limit how long the lock is held.
 //
-// Nodes wait in whole seconds. If no node responds, TryLock fails with ErrNotDone or ErrUnknown at most 5 s after wait
-// has elapsed. If the lock was granted but the response was lost, the lock is released in the background, or else
-// expires.
+// Nodes wait in whole seconds, so later waiters can overtake TryLock during its last second. If no node responds,
+// TryLock fails with ErrNotDone or ErrUnknown at most 5 s after wait has elapsed. If the lock was granted but the
+// response was lost, the lock is released in the background, or else expires.
 func (c *Client) TryLock(ctx context.Context, key string, ttl, wait time.Duration) (*Lock, error) {
 	put := call{method: http.MethodPost, path: keyPath + key}
 	if err := checkLock(ctx, put.name(), ttl); err != nil {

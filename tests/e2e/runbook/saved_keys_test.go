@@ -26,7 +26,7 @@ func TestReadmittingForgottenNodeKeepsWritesThatOnlyItHas(t *testing.T) {
 	for i, image := range images {
 		p.nodes[i].whileFrozen(func() { copyDisk(t, p.nodes[i].dataDir, image) })
 	}
-	for i := range catalogItems / 10 {
+	for i := range 2 * catalogItems {
 		must(t, p.shop.put(catalogKey(i), "written after the images"))
 	}
 
