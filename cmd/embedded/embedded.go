@@ -77,7 +77,7 @@ const readyPollInterval = 10 * time.Millisecond
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n, err := start(ctx, cfg)
 	if err != nil {
-		return nil, fmt.Errorf("start a node: %w", err)
+		return nil, fmt.Errorf("cannot start a node: %w", err)
 	}
 	return n, nil
 }

@@ -109,7 +109,7 @@ func describeConnError(err error) string {
 		return describeCertificateError(untrusted)
 	case errors.Is(err, errConnRefused) && errors.As(err, &dial) && dial.Addr != nil:
 		return fmt.Sprintf("no node responds at %s. If your cluster has other nodes, name one: --addr HOST:PORT. "+
-			"If there was a node, restart it. To bootstrap a new, empty cluster: dht serve --data-dir DIR", dial.Addr)
+			"If a node used to run there, restart it. To bootstrap a new, empty cluster: dht serve --data-dir DIR", dial.Addr)
 	case errors.As(err, &unknownHost) && unknownHost.IsNotFound:
 		return fmt.Sprintf("there is no host named %q: check --addr", unknownHost.Name)
 	case errors.Is(err, http.ErrSchemeMismatch):

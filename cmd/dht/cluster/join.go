@@ -50,8 +50,8 @@ If the damaged node is your only node, start it again and join it to a new node 
 		report, err := c.Join(ctx, peers)
 		stopReports()
 		if report.Damaged > 0 {
-			p.Warnf("warning: the join skipped %s because the node's data is corrupt (see the node's log). "+
-				"Use dht restore --at to restore the last point from before the join, or from before dht forget if you ran that",
+			p.Warnf("warning: the join skipped %s because the node's data is corrupt (see the node's log). To get those keys back, "+
+				"use dht restore --at with the last restore point before the join. If you ran dht forget, use the last point before that",
 				english.Count(report.Damaged, "range of keys", "ranges of keys"))
 		}
 

@@ -82,7 +82,7 @@ func fetchStatus(ctx context.Context, c *client.Client) (json.RawMessage, *statu
 	}
 	s := new(status.Status)
 	if err := json.Unmarshal(text, s); err != nil {
-		return nil, nil, fmt.Errorf("read the response: %w", err)
+		return nil, nil, fmt.Errorf("cannot read the response: %w", err)
 	}
 	return text, s, nil
 }

@@ -117,7 +117,7 @@ func (k *keepFlag) Type() string { return "time" }
 func (k *keepFlag) Set(text string) error {
 	keep, err := httpapi.ParseTTL(text)
 	if err != nil {
-		return errors.New("give days or hours, such as 180d or 12h (m means minutes), or omit the flag to keep all restore points")
+		return errors.New("invalid duration: give days or hours, such as 180d or 12h (m means minutes), or omit the flag to keep all restore points")
 	}
 	if !strings.ContainsFunc(text, unicode.IsLetter) {
 		return fmt.Errorf("give a unit: %sd for days, or %[1]ss for seconds", text)

@@ -228,7 +228,7 @@ func (i *importer) summarize(output cli.OutputFormat, dryRun bool) error {
 	switch {
 	case err != nil:
 		result["duplicates"] = nil
-		i.note(fmt.Sprintf("at least %s an earlier key%s. To count all duplicates, set TMPDIR to a directory with more space: %v",
+		i.note(fmt.Sprintf("at least %s an earlier key%s. Not all duplicates could be counted (%v): set TMPDIR to a directory with more space",
 			repeat, i.example, err))
 	case duplicates > 0:
 		i.note(fmt.Sprintf("%s an earlier key%s: the later one wins", repeat, i.example))

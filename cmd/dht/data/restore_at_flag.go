@@ -33,7 +33,8 @@ func (m *timeOrAgeFlag) Set(text string) (err error) {
 // because a wrong guess would restore the wrong data.
 func parseTimeOrAge(text string, now time.Time) (time.Time, error) {
 	if _, err := strconv.ParseFloat(text, 64); err == nil {
-		return time.Time{}, errors.New("a number may be a time or an age: write 2026-12-26T14:05:00Z, or an age with its unit, such as 10m")
+		return time.Time{}, errors.New("a plain number is ambiguous: write a time, such as 2026-12-26T14:05:00Z, " +
+			"or an age with its unit, such as 10m")
 	}
 
 	if age, err := time.ParseDuration(text); err == nil && age >= 0 {

@@ -15,7 +15,7 @@ func TestAtFlagRejectsAmbiguousTimes(t *testing.T) {
 		"2026-12-26T12:05:00.123Z": "2026-12-26T12:05:00.123Z",
 		"2026-12-26 12:05+02:00":   "2026-12-26T10:05:00Z",
 		"2026-12-26 12:05":         "the time zone is missing: write 2026-12-26T12:05Z for UTC, or 2026-12-26T12:05+01:00 for local time",
-		"1405":                     "a number may be a time or an age",
+		"1405":                     "a plain number is ambiguous",
 		"2026-12-26":               "give a time such as",
 		"-10m":                     "give a time such as",
 		"":                         "give a time such as",

@@ -54,7 +54,7 @@ func (o *restoreObserver) AwaitsSpace(cause error) {
 	isNewWait := time.Since(o.lastFull) > time.Minute
 	o.lastFull = time.Now()
 	if isNewWait {
-		o.warnf("the cluster is full, so the restore waits up to %d minutes for space; you can interrupt it and run it again later: %s",
+		o.warnf("the cluster is full, so the restore waits up to %d minutes for space (%s); you can interrupt the restore and run it again later",
 			restoreRetryMinutes, cli.DescribeError(cause, false))
 	}
 }

@@ -58,8 +58,8 @@ func (r *restore) restorePoint(ctx context.Context, store objstore.Store) error 
 		if unpin, err := repository.Pin(ctx, store, point); err == nil {
 			defer unpin()
 		} else if ctx.Err() == nil {
-			r.Warnf("warning: cannot protect this restore point from deletion, "+
-				"so make sure that 'dht backup --keep' does not delete it during the restore: %s", err)
+			r.Warnf("warning: cannot protect this restore point from deletion: %s. "+
+				"Make sure that 'dht backup --keep' does not delete it during the restore", err)
 		}
 	}
 
@@ -109,7 +109,7 @@ func (r *restore) warnOfLosses(points []repository.Point, selected repository.Po
 		if before, ok := repository.BeforeLoss(points, i); ok {
 			r.beforeLoss = before.Time.Format(repository.TimeFormat)
 			r.Warnf("warning: %s before this restore point, so the point may lack keys. "+
-				"Unless those keys were restored before the point was taken, use --at %s",
+				"If those keys had not yet been restored when the point was taken, use --at %s",
 				p.Loss.Clause(), r.beforeLoss)
 		}
 		if p.ID == selected.ID {

@@ -126,7 +126,7 @@ func explainNoTable(h head, o *Options, err error) error {
 	case hasVariables:
 		return errors.New("the file has lines such as NAME=value. If it is a .env file, add --format env; if it is a table, add --key FIELD")
 	case slices.ContainsFunc(lines, startsJSON):
-		return fmt.Errorf("if the file is JSON, remove its comments, titles and code fences. Reading it as a table failed: %w", err)
+		return fmt.Errorf("cannot read the file as a table: %w. If the file is JSON, remove its comments, titles and code fences", err)
 	}
 	return err
 }

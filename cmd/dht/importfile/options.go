@@ -25,7 +25,7 @@ func ParseFormat(name string) (Format, error) {
 	case "ndjson", "jsonl":
 		return Records, nil
 	}
-	return "", errors.New("give records, json, map, csv, tsv or env")
+	return "", errors.New("unknown format: give records, json, map, csv, tsv or env")
 }
 
 func (f Format) isTable() bool { return f == CSV || f == TSV }

@@ -28,7 +28,7 @@ func (s *spool) add(chunk []byte) error {
 		return nil
 	}
 	if _, err := s.rest.Write(chunk); err != nil {
-		return fmt.Errorf("a long row needs a temporary file: %w. Set TMPDIR to a folder with more space", err)
+		return fmt.Errorf("cannot write a long row to a temporary file: %w. Set TMPDIR to a folder with more space", err)
 	}
 	return nil
 }

@@ -174,7 +174,7 @@ func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string)
 	case count.Unknown > 0: // print the details here, because count.Err only sets the exit status
 		d.Warnf("%s deleted, %s", cli.FormatKeyCount(d.deleted), count.Failures())
 	case count.Failed > 0:
-		d.Warnf("%s deleted, %s: run this again for the rest", cli.FormatKeyCount(d.deleted), count.Failures())
+		d.Warnf("%s deleted, %s: run this again to delete the remaining keys", cli.FormatKeyCount(d.deleted), count.Failures())
 	default:
 		d.Warnf("%s deleted", cli.FormatKeyCount(count.Keys))
 	}
@@ -190,5 +190,5 @@ func stoppedDeleting(count *cli.KeyCounter, err error) error {
 	if count.Unknown > 0 || errors.Is(err, client.ErrUnknown) {
 		return count.StoppedBy(err)
 	}
-	return fmt.Errorf("%w; run this again for the rest", err)
+	return fmt.Errorf("%w; run this again to delete the remaining keys", err)
 }

@@ -27,11 +27,11 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 
 	job, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
-		return fmt.Errorf("create a job object: %w", err)
+		return fmt.Errorf("cannot create a job object: %w", err)
 	}
 	defer windows.CloseHandle(job)
 	if err := setJobLimits(job, windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE); err != nil {
-		return fmt.Errorf("set up a job object: %w", err)
+		return fmt.Errorf("cannot set up a job object: %w", err)
 	}
 
 	if err := ctx.Err(); err != nil {

@@ -125,7 +125,7 @@ func ignoreMissing(err error) error {
 func (d directory) Lock(context.Context) (Writer, error) {
 	lock, err := d.root.OpenFile(lockName, os.O_RDWR|os.O_CREATE, fileMode)
 	if err != nil {
-		return nil, fmt.Errorf("lock %s: %w", d, err)
+		return nil, fmt.Errorf("cannot lock %s: %w", d, err)
 	}
 
 	err = localfs.TryLock(lock)
@@ -134,7 +134,7 @@ func (d directory) Lock(context.Context) (Writer, error) {
 	}
 	if err != nil {
 		lock.Close()
-		return nil, fmt.Errorf("lock %s: %w", d, err)
+		return nil, fmt.Errorf("cannot lock %s: %w", d, err)
 	}
 
 	if err := d.root.RemoveAll(partialDir); err != nil && d.notify != nil {

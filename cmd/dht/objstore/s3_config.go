@@ -99,7 +99,7 @@ func (p *profileCredentials) RetrieveWithCredContext(cc *credentials.CredContext
 	if _, err := readProfile(p.getenv); err != nil { // the library's error would quote the bad line
 		return value, err
 	}
-	return value, fmt.Errorf("get the credentials of the AWS profile: %w", err)
+	return value, fmt.Errorf("cannot get the credentials of the AWS profile: %w", err)
 }
 
 // readProfile returns the settings of the current profile.
@@ -121,7 +121,7 @@ func readProfile(getenv func(string) string) (map[string]string, error) {
 	maps.Copy(profile, config.Section("profile "+name).KeysHash())
 	maps.Copy(profile, keys.Section(name).KeysHash())
 	if len(profile) == 0 && name != "default" {
-		return nil, errors.New("AWS_PROFILE names no profile in AWS's config and credentials files")
+		return nil, errors.New("the profile named by AWS_PROFILE is not in the AWS config or credentials file")
 	}
 
 	// An endpoint that is given for S3 alone overrides the general one.

@@ -58,7 +58,7 @@ role_arn = arn
 		{config + " AWS_DEFAULT_REGION=r2 AWS_ENDPOINT_URL=http://all " + keys, "http://all r2 *credentials.Static"},
 		{config + " AWS_DEFAULT_REGION=r2 AWS_REGION=r3 AWS_ENDPOINT_URL=http://all AWS_ENDPOINT_URL_S3=http://s3", "http://s3 r3"},
 		{config + " AWS_PROFILE=role", "credential_process"},
-		{config + " AWS_PROFILE=typo", "names no profile"},
+		{config + " AWS_PROFILE=typo", "the profile named by AWS_PROFILE is not in"},
 		{"AWS_SECRET_ACCESS_KEY=SECRET2", "set both"},
 		{"AWS_ENDPOINT_URL=localhost:9000", "must be https://"},
 		{"AWS_ENDPOINT_URL=http://localhost/bucket", "must be https://"},

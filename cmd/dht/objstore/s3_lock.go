@@ -162,7 +162,7 @@ func (w *bucketWriter) acquire(ctx context.Context) error {
 		case err != nil:
 			return err
 		case locks[w.claim] == "":
-			return errors.New("a listing lacks an object that was just written: a repository needs a strongly consistent store")
+			return errors.New("an object that was just written is missing from the bucket's listing: a repository needs a strongly consistent store")
 		case len(locks) > 1:
 			return cmp.Or(w.remove(ctx, w.claim), ErrLocked)
 		}

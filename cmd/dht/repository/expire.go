@@ -110,7 +110,7 @@ func (w *Writer) ensureIntactChainRemains(ctx context.Context, kept []chain, new
 	v := w.verifyResultOf(newest)
 	switch {
 	case v.damage != nil:
-		return fmt.Errorf("%w; older backup chains are kept until the next full backup, which --full forces", v.damage)
+		return fmt.Errorf("%w; older backup chains are kept until the next full backup (use --full to make one now)", v.damage)
 	case v.verifiedPoints > 0:
 		return nil
 	case v.isDenied() && hasSpare: // without read access, trust the sizes, or the store would fill up

@@ -88,7 +88,7 @@ func (r dataReader) read(m *manifest, parse func(io.Reader) error) error {
 	err = parse(in)
 	switch {
 	case in.err != nil:
-		return fmt.Errorf("read %s: %w", name, in.err)
+		return fmt.Errorf("cannot read %s: %w", name, in.err)
 	case errors.Is(err, backupfile.ErrDamaged):
 		return damaged(name, err.Error())
 	case err == nil && in.digest != m.Data:

@@ -77,10 +77,10 @@ func (w *Writer) startReadBack(ctx context.Context, c chain) {
 // warnIfVerifyFailed reports a failed verification immediately, because the next point may be a day away.
 func (w *Writer) warnIfVerifyFailed(v verifyResult, chain int) {
 	if v.damage != nil {
-		w.warn(fmt.Errorf("the last restore point of %s cannot be restored, so check the storage: %w", chainName(chain), v.damage))
+		w.warn(fmt.Errorf("the last restore point of %s cannot be restored: %w; check the repository's storage", chainName(chain), v.damage))
 	}
 	if v.err != nil {
-		w.warn(fmt.Errorf("cannot read %s back, so verify it with 'dht restore --check': %w", chainName(chain), v.err))
+		w.warn(fmt.Errorf("cannot read %s back: %w; verify it with 'dht restore --check'", chainName(chain), v.err))
 	}
 }
 

@@ -242,7 +242,7 @@ func (b *bench) run(ctx context.Context) error {
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	if removeErr := b.removeKeys(cleanupCtx); removeErr != nil {
-		err = errors.Join(err, fmt.Errorf("remove the keys: %w; to try again: %s", removeErr, b.cleanupCommand()))
+		err = errors.Join(err, fmt.Errorf("cannot remove the keys: %w; to try again: %s", removeErr, b.cleanupCommand()))
 	} else if result != nil && result.Failed[loadgen.NoResponse]+result.Failed[http.StatusGatewayTimeout] > 0 {
 		b.noticef("a PUT of unknown outcome may still arrive and leave a key behind; to remove it: %s", b.cleanupCommand())
 	}

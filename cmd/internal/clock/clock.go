@@ -89,7 +89,7 @@ func New(rawWall func() time.Time, monotonic func() time.Duration) *Clock {
 func (c *Clock) Open(store *storage.Store, generation storage.Generation) error {
 	text, found, err := store.Meta(metaKey)
 	if err != nil {
-		return fmt.Errorf("read the time of the node's last run: %w", err)
+		return fmt.Errorf("cannot read the time of the node's last run: %w", err)
 	}
 	if found {
 		micros, err := strconv.ParseInt(string(text), 10, 64)
@@ -102,7 +102,7 @@ func (c *Clock) Open(store *storage.Store, generation storage.Generation) error 
 
 	replicas, err := store.Replicas(generation)
 	if err != nil {
-		return fmt.Errorf("read the versions in the replicas: %w", err)
+		return fmt.Errorf("cannot read the replicas' latest versions to initialize the clock: %w", err)
 	}
 
 	var highest partition.Stamp
@@ -180,7 +180,7 @@ func (c *Clock) IsKnown() bool {
 func (c *Clock) AwaitCorrection(ctx context.Context, log *slog.Logger, onWait func(reason string)) {
 	t, trusted := c.evaluate()
 	if !trusted && c.monotonic() < bootWindow {
-		reason := fmt.Sprintf("the wall clock says %s, but the time is about %s: waiting up to %v for the clock to be set",
+		reason := fmt.Sprintf("the wall clock says %s, but this node estimates that the time is about %s: waiting up to %v for the clock to be set",
 			c.rawWall().UTC().Format(time.DateTime), t.UTC().Format(time.DateTime), bootWindow)
 		log.Warn(reason)
 		onWait(reason)

@@ -34,7 +34,7 @@ func (c *Client) Call(ctx context.Context, address string, req Request) (resp Re
 		err = json.Unmarshal(reply, &resp)
 	}
 	if err != nil {
-		return Response{}, fmt.Errorf("ask %s: %w", address, err)
+		return Response{}, fmt.Errorf("request to %s failed: %w", address, err)
 	}
 	return resp, nil
 }

@@ -39,19 +39,20 @@ func ExplainRefusal(err error) string {
 			"or with valid certificates from the same CA; if you are adding a cluster's first secret, " +
 			"start the nodes that have the secret with --plain-nodes"
 	case http.StatusForbidden:
-		return "it has another --cluster-label, so it belongs to another deployment: if either node runs on a copied data directory, " +
-			"keep the labels different, and start copies of a majority of the voters with their own --join list; " +
-			"otherwise check this node's --join and --cluster-label"
+		return "it has another --cluster-label, so it belongs to another deployment: check this node's --join and --cluster-label; " +
+			"if either node runs on a copied data directory, keep the labels different; a copied cluster needs its own --join list, " +
+			"and copies of a majority of the voters"
 	case http.StatusUpgradeRequired:
 		return "the nodes use different protocol versions, or an HTTP proxy is between them: run the same release on both, " +
 			"and let nodes reach each other directly"
 	case http.StatusLocked:
 		return "two processes run on copies of this node's data directory, and the cluster is using the other process; " +
 			"to replace that process, stop it and restart this one; to run a copy of a whole cluster, give it another --cluster-label; " +
-			"to add the copy as a new node, keep its data directory, and start it with an empty directory and another --name"
+			"to add the copy as a new node, move its data directory aside (do not delete it), and start it with an empty directory and another --name"
 	case http.StatusConflict:
 		return "another process runs with a copy of this node's data directory, and the cluster is using that process: " +
-			"stop one of the two; to add the copy as a new node, keep its data directory, and start it with an empty directory and another --name"
+			"stop one of the two; to add the copy as a new node, move its data directory aside (do not delete it), " +
+			"and start it with an empty directory and another --name"
 	}
 	return ""
 }

@@ -97,8 +97,8 @@ const (
 // Check warns if the process may exceed its memory limit. largest is the maximum value size, in bytes.
 func (m Memory) Check(log *slog.Logger, largest int) {
 	if required := int64(max(valuesInLimit*largest, minMemory)); m.limit < required {
-		log.Warn("the memory limit is too low for the largest values, so the process may exceed it: raise it, or give a "+
-			"smaller --max-value", "limit", m.limit, "least", required, "largest_value", largest)
+		log.Warn("the memory limit is too low for the largest values, so the process may exceed it: raise the limit, "+
+			"or give a smaller --max-value", "limit", m.limit, "least", required, "largest_value", largest)
 	}
 
 	info, _ := debug.ReadBuildInfo()

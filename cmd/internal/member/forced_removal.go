@@ -13,10 +13,10 @@ import (
 
 const (
 	removedText = "this node was removed from its cluster while it was away, by dht forget or by another node with its name; " +
-		"its data is kept: dht leave --addr THIS_NODE makes it standalone; " +
-		`back it up before any join, as described under "A forgotten node returns" in the manual; ` + startEmptyAdvice
+		"its data is kept: dht leave --addr THIS_NODE makes the node standalone; back up the node before it joins any cluster, " +
+		`as described under "A forgotten node returns" in the manual; ` + startEmptyAdvice
 	recoveredText = "this node's cluster was recovered without it, under a new ID, while it was away; its data is kept: " +
-		"dht raft recover --addr THIS_NODE makes it standalone; then join it to a survivor; " + startEmptyAdvice
+		"dht raft recover --addr THIS_NODE makes the node standalone; then join it to a node of the recovered cluster; " + startEmptyAdvice
 	startEmptyAdvice = "to start the node empty instead, move its data directory aside and keep it, because it may have writes that no other node has"
 )
 

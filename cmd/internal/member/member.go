@@ -111,7 +111,7 @@ func Open(cfg Config) (*Member, error) {
 	raft, err := fsm.Open(cfg.raftConfig(mb.net, mb.Log))
 	if err != nil {
 		mb.cancel(err)
-		return nil, errors.Join(fmt.Errorf("open Raft for cluster %s: %w", r.Cluster, err), mb.net.Close())
+		return nil, errors.Join(fmt.Errorf("cannot open Raft for cluster %s: %w", r.Cluster, err), mb.net.Close())
 	}
 	mb.Raft = raft
 	mb.Quorum = &Quorum{self: self, raft: raft, runRollCall: mb.runRollCall, report: cfg.OnQuorumChange, log: mb.Log}
@@ -187,7 +187,7 @@ func (mb *Member) Start(ctx context.Context) error {
 // incarnation.
 func (mb *Member) openHost(ctx context.Context) error {
 	if _, err := mb.Raft.WaitFor(ctx, func(*partition.Map) bool { return true }); err != nil {
-		return fmt.Errorf("wait for the partition map: %w", err)
+		return fmt.Errorf("stopped waiting for the partition map: %w", err)
 	}
 
 	c := mb.cfg.Host
@@ -209,7 +209,7 @@ func (mb *Member) openHost(ctx context.Context) error {
 
 	h, err := host.Open(c)
 	if err != nil {
-		return fmt.Errorf("open the replicas: %w", err)
+		return fmt.Errorf("cannot open the replicas: %w", err)
 	}
 	mb.host.Store(h)
 	close(mb.hostOpened)

@@ -41,7 +41,8 @@ func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client
 	select {
 	case c.token <- struct{}{}:
 	case <-client.Done():
-		return fmt.Errorf("%w: another join or leave is under way at this node: %w", partition.ErrUnavailable, context.Cause(client))
+		return fmt.Errorf("%w: another join or leave is under way at this node, and this request stopped waiting for it: %w",
+			partition.ErrUnavailable, context.Cause(client))
 	case <-c.ctx.Done():
 		return member.ErrClosed
 	}
@@ -72,7 +73,8 @@ func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client
 	case err := <-done:
 		return err
 	case <-time.After(rollbackTimeout):
-		return fmt.Errorf("%w: the join or leave continues in the background: %w", partition.ErrUnknown, context.Cause(client))
+		return fmt.Errorf("%w: this request stopped waiting (%w), but the join or leave continues in the background",
+			partition.ErrUnknown, context.Cause(client))
 	}
 }
 

@@ -73,7 +73,7 @@ func redirectPeers(ctx context.Context, mbr *member.Member, address string) bool
 		_, err := mbr.JoinRPC.Call(rpcCtx, p.Address, joinrpc.Request{Kind: joinrpc.Follow, Cluster: mbr.Record.Cluster, Contact: address})
 		cancel()
 		if err != nil {
-			mbr.Log.Debug("redirect a peer to another cluster", "peer", p.Name, "error", err)
+			mbr.Log.Debug("cannot redirect a peer to another cluster", "peer", p.Name, "error", err)
 		}
 	}
 	return remaining

@@ -208,7 +208,7 @@ func (c *Config) resolvePaths() error {
 		// directory.
 		dir, err := syscall.Getwd()
 		if err != nil {
-			return fmt.Errorf("%w: resolve %s: %w", ErrConfig, *path, err)
+			return fmt.Errorf("%w: cannot resolve %s: %w", ErrConfig, *path, err)
 		}
 		*path = filepath.Join(dir, *path)
 	}

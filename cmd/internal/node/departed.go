@@ -40,7 +40,7 @@ func (d *departed) open(store *storage.Store, s datadir.State) error {
 	d.store = store
 	text, found, err := store.Meta(departedKey)
 	if err != nil {
-		return fmt.Errorf("read whether the node has left its cluster: %w", err)
+		return fmt.Errorf("cannot check whether the node has left its cluster: %w", err)
 	}
 
 	if !found {
@@ -49,7 +49,7 @@ func (d *departed) open(store *storage.Store, s datadir.State) error {
 		}
 		text = standaloneMeta(s, true)[departedKey]
 		if err := store.SetMeta(map[string][]byte{departedKey: text}); err != nil {
-			return fmt.Errorf("record that the node has left its cluster: %w", err)
+			return fmt.Errorf("cannot record that the node has left its cluster: %w", err)
 		}
 	}
 
@@ -85,7 +85,7 @@ func (d *departed) clear() error {
 		return nil
 	}
 	if err := d.store.SetMeta(map[string][]byte{departedKey: []byte("0")}); err != nil {
-		return fmt.Errorf("record that the node runs standalone: %w", err)
+		return fmt.Errorf("cannot record that the node runs standalone: %w", err)
 	}
 	d.cluster.Store(0)
 	return nil

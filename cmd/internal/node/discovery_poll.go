@@ -100,7 +100,8 @@ func (d *discovery) poll(ctx context.Context, mbr *member.Member) pollResult {
 
 	if waiting && d.original != "" {
 		return pollResult{needsOperator: true, blocker: fmt.Sprintf("this node runs on a copy of the data of the node at %s: "+
-			"to add it to that node's cluster, keep its data directory, and start it with an empty directory and another --name", d.original)}
+			"to add this node to that node's cluster, stop it, move its data directory aside (do not delete it), "+
+			"and start it with an empty directory and another --name", d.original)}
 	}
 	if found.cluster != nil {
 		return found

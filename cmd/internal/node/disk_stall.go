@@ -45,7 +45,7 @@ func (n *Node) watchDiskStalls() {
 
 		waited += time.Second
 		if waited == reportStallAfter {
-			n.log.Warn("the disk hangs: this node will exit soon if most other nodes' disks work, and otherwise waits for the disk")
+			n.log.Warn("the disk hangs: if the disks of most other nodes are working, this node will exit soon; otherwise it will wait for its disk")
 		}
 
 		limit := n.cfg.MaxDiskStall

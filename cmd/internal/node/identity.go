@@ -92,11 +92,11 @@ func (n *Node) replaceUnusedCluster(s datadir.State, had partition.Settings) err
 	s.LastGeneration++
 	s.Membership = newCluster(n.clock, s.LastGeneration, given.settings(), member.Bootstrap{})
 	if err := n.store.DropGeneration(unused, s.Meta()); err != nil {
-		return fmt.Errorf("store the node's new settings: %w", err)
+		return fmt.Errorf("cannot store the node's new settings: %w", err)
 	}
 
 	n.state.Set(s)
-	n.log.Info("this node never had a key or a peer, so it adopts the name and settings that it was started with",
+	n.log.Info("this node has never stored a key or had a peer, so it adopts the name and settings that it was started with",
 		"partitions", given.Partitions, "replicas", given.Replicas)
 	return nil
 }

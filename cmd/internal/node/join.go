@@ -175,7 +175,7 @@ func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, err
 			return nil, errClusterChanged
 		}
 		if err != nil {
-			return nil, fmt.Errorf("leave the current cluster first: %w", err)
+			return nil, fmt.Errorf("cannot leave the current cluster before the join: %w", err)
 		}
 		j.hasLeft = true
 		return nil, errClusterChanged // the other cluster may have changed meanwhile
@@ -211,7 +211,7 @@ func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	case errors.Is(err, fsm.ErrNotAlone), errors.Is(err, fsm.ErrDeparting):
 		return errClusterChanged
 	case err != nil:
-		return fmt.Errorf("block other nodes from joining this node: %w", err)
+		return fmt.Errorf("cannot block other nodes from joining this node: %w", err)
 	}
 
 	j.node.drainForJoin(ctx, old)
@@ -237,7 +237,7 @@ func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 
 	if err := n.mergeAll(ctx, mbr, mg); err != nil {
 		if cause := context.Cause(ctx); cause != nil {
-			return admin.JoinReport{}, fmt.Errorf("import this node's data: %w", cause)
+			return admin.JoinReport{}, fmt.Errorf("cannot import this node's data: %w", cause)
 		}
 		n.fail(err)
 		return admin.JoinReport{}, err
@@ -248,7 +248,7 @@ func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 
 	m, err := mbr.WaitUntilSettled(ctx)
 	if err != nil {
-		return admin.JoinReport{}, fmt.Errorf("wait for this node's replicas: %w", context.Cause(ctx))
+		return admin.JoinReport{}, fmt.Errorf("stopped waiting for this node's replicas: %w", context.Cause(ctx))
 	}
 	mbr.WaitForOthers(ctx, mbr.Record.Cluster, mbr.Peers.Active(), m.Version)
 

@@ -176,11 +176,11 @@ func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
 func (c Config) checkCluster(mbr *member.Member, info *joinrpc.Info) error {
 	_, rejoins := c.formerSelf(mbr.JoinRPC.Address, info)
 	if own := mbr.Record.Settings.Name; own != info.Settings.Name && (own != "" || !rejoins) {
-		return fmt.Errorf("%w: the cluster of %s has %s, and this node %s: start it with the same --cluster if it belongs there",
+		return fmt.Errorf("%w: the cluster of %s has %s, but this node has %s: start this node with the same --cluster if it belongs there",
 			admin.ErrConflict, info.Name, clusterFlag(info.Settings.Name), clusterFlag(own))
 	}
 	if err := c.checkSettings(info.Settings); err != nil {
-		return fmt.Errorf("%w: this node was started with settings that the cluster of %s does not have: %w",
+		return fmt.Errorf("%w: this node was started with settings that differ from those of the cluster of %s: %w",
 			admin.ErrConflict, info.Name, err)
 	}
 

@@ -78,7 +78,7 @@ func (n *Node) mergeAll(ctx context.Context, mbr *member.Member, mg *merger.Merg
 	s := n.state.Get()
 	s.Merge = nil
 	if err := n.store.DropGeneration(mg.Intent.From, s.Meta()); err != nil {
-		return fmt.Errorf("delete the imported data: %w", err)
+		return fmt.Errorf("cannot delete the imported data: %w", err)
 	}
 
 	n.state.Set(s)
@@ -93,6 +93,6 @@ func (n *Node) recordConflicts(counts status.MergeCounts) {
 		return
 	}
 	n.mergeConflicts.Store(&status.MergeConflicts{At: time.Now(), Replaced: counts.Replaced, Dropped: counts.Lost})
-	n.log.Warn("this node and its cluster had different values for some keys, and the later write has won",
+	n.log.Warn("this node and its cluster had different values for some keys, and the later write of each key was kept",
 		"replaced_in_cluster", counts.Replaced, "dropped_here", counts.Lost)
 }

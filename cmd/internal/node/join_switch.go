@@ -85,7 +85,7 @@ func admitJoiners(ctx context.Context, mbr *member.Member) error {
 		return nil
 	}
 	if err := mbr.Raft.Propose(ctx, &fsm.Stay{JoinID: joinID}); err != nil {
-		return fmt.Errorf("let others join this node again: %w", err)
+		return fmt.Errorf("cannot allow other nodes to join this node again: %w", err)
 	}
 	return nil
 }

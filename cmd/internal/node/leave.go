@@ -123,7 +123,7 @@ func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, e
 	if isRemoved(mbr) {
 		replicas, err := store.Replicas(mbr.Record.Generation)
 		if err != nil {
-			return nil, fmt.Errorf("list the replicas: %w", err)
+			return nil, fmt.Errorf("cannot list the replicas: %w", err)
 		}
 		for _, c := range replicas {
 			keep = append(keep, c.Partition)
@@ -267,7 +267,7 @@ func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 
 	replicas, err := n.store.Replicas(old.Generation)
 	if err != nil {
-		return datadir.State{}, fmt.Errorf("list the replicas to keep: %w", err)
+		return datadir.State{}, fmt.Errorf("cannot list the replicas to keep: %w", err)
 	}
 	settings, err := latestSettings(n.store, old, m)
 	if err != nil {
@@ -283,7 +283,7 @@ func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 		s.Retired = s.Membership.Cluster
 	}
 	if err := n.store.MoveReplicas(old.Generation, s.LastGeneration, kept, standaloneMeta(s, !alone)); err != nil {
-		return datadir.State{}, fmt.Errorf("keep this node's replicas: %w", err)
+		return datadir.State{}, fmt.Errorf("cannot keep this node's replicas: %w", err)
 	}
 
 	for _, c := range replicas {

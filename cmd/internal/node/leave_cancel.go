@@ -83,7 +83,7 @@ func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
 		}
 
 		if clock.SleepWithJitter(ctx, cancelPollInterval) != nil {
-			return fmt.Errorf("%w: cancel the leave: %w", outcome, context.Cause(ctx))
+			return fmt.Errorf("%w: stopped waiting for the leave to be cancelled: %w", outcome, context.Cause(ctx))
 		}
 	}
 }

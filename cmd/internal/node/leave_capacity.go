@@ -31,7 +31,8 @@ func (n *Node) checkLeaveFits(ctx context.Context, mbr *member.Member) error {
 		return nil
 	}
 	if lacking := n.leaveShortfall(ctx, mbr); lacking > 0 {
-		return fmt.Errorf("%w: %s cannot leave, because the other nodes lack about %s for its replicas; %s, or keep fewer replicas: see dht config",
+		return fmt.Errorf("%w: %s cannot leave, because the other nodes need about %s more space for its replicas; %s, "+
+			"or keep fewer replicas: see dht config",
 			admin.ErrConflict, n.cfg.Name, english.MiB(lacking), noSpaceRemedy)
 	}
 	return nil

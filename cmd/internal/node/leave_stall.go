@@ -32,7 +32,8 @@ func (n *Node) watchLeave(ctx context.Context, mbr *member.Member) {
 func (n *Node) checkLeaveCanFinish(ctx context.Context, mbr *member.Member) error {
 	cancel := "cancel the leave: dht leave --cancel " + shell.Operand(n.cfg.Name)
 	if h := mbr.Host(); h != nil && h.Status().Irreparable > 0 {
-		return fmt.Errorf("%w: a partition's only replica is corrupt, and cannot be copied; %s; then see dht join --help",
+		return fmt.Errorf("%w: a partition's only replica is corrupt, and cannot be copied; %s; then, to salvage the readable keys, "+
+			"see dht join --help",
 			admin.ErrLeaveStalled, cancel)
 	}
 	if lacking := n.describeLeaveShortfall(ctx, mbr); lacking != "" {

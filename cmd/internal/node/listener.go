@@ -65,17 +65,18 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 	var lc net.ListenConfig
 	ln, err := lc.Listen(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(cfg.Port)))
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("port %d is in use. To run another node on this machine, give another name and port (and --data-dir, if any): "+
-			"--name peer2 --port %d --join localhost:%d. Or stop the process that uses the port: %w", cfg.Port, cfg.Port+1, cfg.Port, err)
+		return fmt.Errorf("port %d is in use by another process. To run another node on this machine, "+
+			"give another name and port (and --data-dir, if any): --name peer2 --port %d --join localhost:%d. Or stop that process (%w)",
+			cfg.Port, cfg.Port+1, cfg.Port, err)
 	}
 	if err != nil {
-		return fmt.Errorf("open the port: %w", err)
+		return fmt.Errorf("cannot open the port: %w", err)
 	}
 	p.listener = transport.Graceful(ln.(*net.TCPListener))
 
 	tcp, ok := ln.Addr().(*net.TCPAddr)
 	if !ok {
-		return fmt.Errorf("open the port: %v is not a TCP address", ln.Addr())
+		return fmt.Errorf("cannot open the port: %v is not a TCP address", ln.Addr())
 	}
 	if !tcp.IP.IsLoopback() {
 		if err := cfg.security().CheckExposed(); err != nil {

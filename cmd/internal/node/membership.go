@@ -65,7 +65,7 @@ func (n *Node) onMembershipOver(mbr *member.Member, cause error) {
 
 	if errors.Is(cause, member.ErrRemoved) {
 		if err := n.store.SetMeta(map[string][]byte{removedKey: []byte(mbr.Record.Node.String())}); err != nil {
-			n.fail(fmt.Errorf("record that the node was removed: %w", err))
+			n.fail(fmt.Errorf("cannot record that the node was removed: %w", err))
 		}
 		if n.state.Get().Leave != nil {
 			return
@@ -105,7 +105,7 @@ func (n *Node) startServing(ctx context.Context, mbr *member.Member) error {
 func (n *Node) startReplicas(ctx context.Context, mbr *member.Member) error {
 	if err := mbr.Start(ctx); err != nil {
 		if !errors.Is(err, partition.ErrUnavailable) && ctx.Err() == nil {
-			n.fail(fmt.Errorf("start in cluster %s: %w", mbr.Record.Cluster, err))
+			n.fail(fmt.Errorf("cannot start in cluster %s: %w", mbr.Record.Cluster, err))
 		}
 		return err
 	}

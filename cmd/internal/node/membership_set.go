@@ -45,7 +45,7 @@ func (m *membershipSet) close(mbr *member.Member) error {
 	delete(m.open, mbr.Record.Node)
 	m.mu.Unlock()
 	if err := mbr.Close(); err != nil {
-		return fmt.Errorf("close the membership of cluster %s: %w", mbr.Record.Cluster, err)
+		return fmt.Errorf("cannot close the membership of cluster %s: %w", mbr.Record.Cluster, err)
 	}
 	return nil
 }

@@ -150,7 +150,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 
 	n.wg.Go(func() {
 		if err := n.server.Serve(n.port.listener); err != nil {
-			n.fail(fmt.Errorf("serve %s: %w", n.port.address, err))
+			n.fail(fmt.Errorf("cannot serve requests at %s: %w", n.port.address, err))
 		}
 	})
 
@@ -260,7 +260,7 @@ func (n *Node) openStore() (err error) {
 	o.Dir = datadir.StoreDir(n.cfg.DataDir)
 	n.store, err = storage.Open(o)
 	if err != nil {
-		return fmt.Errorf("open the store: %w", err)
+		return fmt.Errorf("cannot open the store: %w", err)
 	}
 	n.state = datadir.NewStateStore(n.store, n.fail)
 
@@ -286,7 +286,7 @@ func (n *Node) finishStart(ctx context.Context) {
 		return
 	}
 	if err != nil && ctx.Err() == nil {
-		n.log.Warn("this node could not finish starting, or resume an interrupted join or leave", "error", err)
+		n.log.Warn("this node could not finish starting, or could not resume an interrupted join or leave", "error", err)
 	}
 	n.discovery.run(ctx)
 }

@@ -64,11 +64,11 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, erro
 
 	replicas, err := store.Replicas(mbr.Record.Generation)
 	if err != nil {
-		return nil, fmt.Errorf("list the replicas: %w", err)
+		return nil, fmt.Errorf("cannot list the replicas: %w", err)
 	}
 	removedID, _, err := store.Meta(removedKey)
 	if err != nil {
-		return nil, fmt.Errorf("read whether the node was removed: %w", err)
+		return nil, fmt.Errorf("cannot check whether the node was removed: %w", err)
 	}
 
 	r := &recoveryPlan{
@@ -174,7 +174,7 @@ func (n *Node) Recover(client context.Context) error {
 func (n *Node) recoverReplicas(old *member.Member) (datadir.State, error) {
 	r, err := planRecovery(n.store, old)
 	if err != nil {
-		return datadir.State{}, fmt.Errorf("recover the node: %w", err)
+		return datadir.State{}, fmt.Errorf("cannot recover the node: %w", err)
 	}
 	r.inDoubt.log(n.log)
 
@@ -183,7 +183,7 @@ func (n *Node) recoverReplicas(old *member.Member) (datadir.State, error) {
 		s.Recovered = append(slices.Clone(s.Recovered), r.Cluster)
 	}
 	if err := moveToNewCluster(n.store, old.Record.Generation, s, r.kept); err != nil {
-		return datadir.State{}, fmt.Errorf("keep the node's replicas: %w", err)
+		return datadir.State{}, fmt.Errorf("cannot keep the node's replicas: %w", err)
 	}
 	n.state.Set(s)
 	return s, nil

@@ -92,7 +92,7 @@ func (n *Node) checkReplicasFit(ctx context.Context, mbr *member.Member, m *part
 		return nil
 	}
 	if lacking := partition.Shortfall(&raised, n.fetchSpaces(ctx, mbr, health.View{Map: m})); lacking > 0 {
-		return fmt.Errorf("%w: %d replicas do not fit: the nodes lack about %s, so the cluster stays at %d; %s",
+		return fmt.Errorf("%w: %d replicas do not fit: the nodes need about %s more space, so the cluster stays at %d; %s",
 			admin.ErrConflict, replicas, english.MiB(lacking), m.Settings.Replicas, noSpaceRemedy)
 	}
 	return nil
@@ -206,7 +206,7 @@ func latestSettings(store *storage.Store, r member.Record, m *partition.Map) (pa
 
 	switch {
 	case err != nil:
-		return partition.Settings{}, fmt.Errorf("read the cluster's settings: %w", err)
+		return partition.Settings{}, fmt.Errorf("cannot read the cluster's settings: %w", err)
 	case found && stored.Generation == r.Generation && (m == nil || stored.Version > m.Version):
 		return stored.Settings, nil
 	case m != nil:
@@ -245,7 +245,7 @@ func storeSettings(store *storage.Store, s storedSettings) error {
 		err = store.SetMeta(map[string][]byte{settingsKey: text})
 	}
 	if err != nil {
-		return fmt.Errorf("store the cluster's settings: %w", err)
+		return fmt.Errorf("cannot store the cluster's settings: %w", err)
 	}
 	return nil
 }

@@ -135,13 +135,14 @@ func TestRebuildingReplicasStopsBeforeUsingReservedDiskSpace(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		// As on a real disk, a chunk is far smaller than the repair reserve.
 		disks := c.startNearlyFull(256)
-		s := c.awaitStatus("healthy", "if any node is lost, the others lack up to")
+		s := c.awaitStatus("healthy", "if any node is lost, the other nodes need up to")
 		if s.Keys == nil || *s.Keys != 118 || len(s.Shortfalls) != 4 {
 			t.Errorf("the status has the shortfalls %+v, and a has %+v; want 4, and 118 keys in all", s.Shortfalls, s.Nodes[0].Replicas)
 		}
 		c.stop("d")
-		c.awaitStatus("the others rebuild its replicas if it is not back in", ", but lack about 1 MiB for that; add a node")
-		c.awaitStatus("degraded", "all keys can be read and written", "for room for a replica: the nodes lack about 1 MiB", "left on a, b, c")
+		c.awaitStatus("the others rebuild its replicas if it is not back in", ", but need about 1 MiB more space for that; add a node")
+		c.awaitStatus("degraded", "all keys can be read and written",
+			"for space to build a replica: the nodes' free space is short by about 1 MiB", "left on a, b, c")
 		c.expectStableMap()
 		for _, name := range []string{"a", "b", "c"} {
 			if err, free := c.node(name).Ready(), disks[name].minFree.Load(); err != nil || free < testReserve {
@@ -161,7 +162,7 @@ func TestLeaverKeepsReplicasThatDoNotFitElsewhere(t *testing.T) {
 		if err := leaver.Raft.Propose(context.Background(), &fsm.RemovePeer{ID: leaver.Record.Node}); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitStatus("for room for a replica")
+		c.awaitStatus("for space to build a replica")
 		c.expectStableMap()
 		if s := c.status("a"); len(s.Lacking) > 0 || len(s.Nodes) != 4 {
 			t.Fatalf("%d nodes, and replicas are lacking: %v", len(s.Nodes), s.Lacking)

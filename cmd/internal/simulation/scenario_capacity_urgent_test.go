@@ -27,7 +27,7 @@ func (c *cluster) loseTwoOfFive(partitions int) map[string]*sizedDisk {
 	time.Sleep(12 * time.Second) // until the store's estimates are exact
 
 	c.crash("e")
-	c.awaitStatus("for room for a replica", "left on a, b, c, d")
+	c.awaitStatus("for space to build a replica", "left on a, b, c, d")
 	c.eventually(time.Minute, "repaired as far as there is room", func() error {
 		if m := c.node("a").Ring(); member.CountRows(m, (*partition.Row).Settled) < len(m.Table) {
 			return errors.New("replicas move")
@@ -64,7 +64,7 @@ func (c *cluster) expectNeverFull(disks map[string]*sizedDisk) {
 func TestRepairUsesReservedSpaceForPartitionBelowMinInSync(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		disks := c.loseTwoOfFive(138)
-		c.awaitStatus("all keys can be read and written", "for room for a replica")
+		c.awaitStatus("all keys can be read and written", "for space to build a replica")
 		c.expectStableMap()
 		if short := c.shortPartitions(); short > 0 {
 			t.Errorf("%d partitions refuse writes", short)

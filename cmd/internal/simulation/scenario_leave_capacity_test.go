@@ -47,11 +47,11 @@ func TestClusterChangesAreRejectedWhenNodesLackSpaceForNewReplicas(t *testing.T)
 			if a.Status != 409 {
 				t.Fatalf("%s /dht/leave: got %+v, %v, want 409", method, a, err)
 			}
-			expectWords(t, a.Body, "d cannot leave", "the other nodes lack about", "add a node")
+			expectWords(t, a.Body, "d cannot leave", "the other nodes need about", "add a node")
 		}
 		_, err := c.tryJoin("d", "x")
 		errIs(t, err, admin.ErrConflict)
-		expectWords(t, err, "the other nodes lack about")
+		expectWords(t, err, "the other nodes need about")
 		_, err = c.tryConfigure("a", admin.SettingsChange{Replicas: 4, Missing: 404})
 		errIs(t, err, admin.ErrConflict)
 		expectWords(t, err, "4 replicas do not fit", "stays at 3")

@@ -248,7 +248,7 @@ func TestWorstDiskIsBypassedAndLaterReportedForReplacement(t *testing.T) {
 
 		c.configure(leader, admin.SettingsChange{ReplaceAfter: time.Minute})
 		time.Sleep(40 * time.Second)
-		expectWords(t, c.status(leader).Reasons, "stop it", "dht forget "+followers[1])
+		expectWords(t, c.status(leader).Reasons, "stop the node", "dht forget "+followers[1])
 	})
 }
 

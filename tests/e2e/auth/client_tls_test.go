@@ -132,7 +132,7 @@ func TestClientCAMustDifferFromNodeCA(t *testing.T) {
 	ca.Write("both.crt", append(harness.NewCA(t).Read("ca.crt"), ca.Read("ca.crt")...))
 	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--node-certs", ca.Dir, "--tls-cert", ca.File("tls.crt"), "--tls-key", ca.File("tls.key"),
 		"--tls-ca", ca.File("both.crt")), "any client could act as a node")
-	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--tls-cert", ca.File("tls.crt")), "--tls-cert and --tls-key together")
+	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--tls-cert", ca.File("tls.crt")), "--tls-cert and --tls-key must be given together")
 	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--tls-cert", ca.File("ca.crt"), "--tls-key", ca.File("tls.key")), "private key does not match")
 }
 

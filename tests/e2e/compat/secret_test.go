@@ -38,7 +38,7 @@ func TestCommentInSecretFileIsNoLongerASecretAfterUpgrade(t *testing.T) {
 		nodes[step.node].SetProgram(step.program)
 		w.Restart(nodes[step.node])
 	}
-	nodes[0].AwaitLog("no comment counts as a cluster secret any more")
+	nodes[0].AwaitLog("comment lines are no longer accepted as cluster secrets")
 
 	w.Verify()
 	stranger := harness.StartSpec(t, harness.Spec{Name: "stranger", Program: old, Env: []string{"DHT_SECRET=" + commentLine}})

@@ -112,7 +112,7 @@ func RaftGenerations(dataDir string) ([]storage.Generation, error) {
 
 	entries, err := os.ReadDir(dataDir)
 	if err != nil {
-		return nil, fmt.Errorf("read the data directory: %w", err)
+		return nil, fmt.Errorf("cannot read the data directory: %w", err)
 	}
 
 	var all []storage.Generation

@@ -63,7 +63,7 @@ func UpgradeLegacy(dir string, o storage.Options) error {
 
 	lock, err := storage.Lock(o.FS, filepath.Join(dir, lockName))
 	if err != nil {
-		return fmt.Errorf("convert the data of the first release: %w", err)
+		return fmt.Errorf("cannot convert the data of the first release: %w", err)
 	}
 	defer func() {
 		lock.Close()
@@ -80,7 +80,7 @@ func UpgradeLegacy(dir string, o storage.Options) error {
 
 	if !exists(dir, convertedName) && !exists(dir, inPlaceName) {
 		if err := writeConverted(dir, o); err != nil {
-			return errors.Join(fmt.Errorf("convert the data of the first release: %w", err),
+			return errors.Join(fmt.Errorf("cannot convert the data of the first release: %w", err),
 				os.RemoveAll(filepath.Join(dir, convertingName)))
 		}
 	}
@@ -89,7 +89,7 @@ func UpgradeLegacy(dir string, o storage.Options) error {
 		if isLegacy && !hasMoved(dir) {
 			err = errors.Join(err, dropConverted(dir))
 		}
-		return fmt.Errorf("move the converted data into place: %w", err)
+		return fmt.Errorf("cannot move the converted data into place: %w", err)
 	}
 
 	oldFiles := filepath.Join(dir, oldFilesName)

@@ -98,7 +98,7 @@ func ReadState(store *storage.Store) (s State, found bool, err error) {
 		err = json.Unmarshal(text, &s)
 	}
 	if err != nil {
-		return s, false, fmt.Errorf("read the node's state: %w", err)
+		return s, false, fmt.Errorf("cannot read the node's state: %w", err)
 	}
 	if found && s.Format != stateFormat {
 		return s, false, ErrOtherFormat
@@ -123,7 +123,7 @@ func (st *StateStore) Update(change func(*State)) error {
 	s := st.Get()
 	change(&s)
 	if err := st.store.SetMeta(s.Meta()); err != nil {
-		err = fmt.Errorf("store the node's state: %w", err)
+		err = fmt.Errorf("cannot store the node's state: %w", err)
 		st.fatal(err)
 		return err
 	}

@@ -11,7 +11,7 @@ func (s *evaluation) reportMissingFounders(names []string) {
 	if len(names) == 0 {
 		return
 	}
-	s.addReason("founders of this cluster (--bootstrap-expect) have never joined: %s; "+
-		"check their logs, and that all nodes can reach each other's ports; to continue without a founder: dht forget %s",
+	s.addReason("some founders of this cluster (--bootstrap-expect) have never joined: %s; check their logs, "+
+		"and check that all nodes can reach each other's ports; to continue without a founder: dht forget %s",
 		english.List(names, func(name string) string { return name }), shell.Operand(names[0]))
 }

@@ -282,7 +282,7 @@ func (s *evaluation) reportFull(full []status.NodeStatus) {
 	if len(full) > 1 {
 		state = "are full, and stay ready"
 	}
-	s.addReason("%s %s because no ready node has space; %s", formatNames(full), state, fullRemedy(full))
+	s.addReason("%s %s for clients because no other ready node has space; %s", formatNames(full), state, fullRemedy(full))
 }
 
 // fullRemedy says what to do about nodes that lack space.

@@ -90,7 +90,7 @@ func TestHealthSummaryAndReasons(t *testing.T) {
 		}), status.Failing, "all keys can be read, but 1 of 1,200 partitions takes no writes until another replica is in sync"},
 		{"a full disk", healthOf(three, "", func(_ *partition.Map, s *status.Status) { s.Nodes[1].Disk = &status.Disk{ReadOnly: true} }), status.Failing,
 			"all keys can be read, but 400 of 1,200 partitions take no new values, because there is no space\n" +
-				"b is full, and stays ready because no ready node has space; delete keys, add a node, or free disk space; " +
+				"b is full, and stays ready for clients because no other ready node has space; delete keys, add a node, or free disk space; " +
 				"see which keys take the space: dht du"},
 		{"replicas are on their way", healthOf(three, "", func(_ *partition.Map, s *status.Status) { s.Lacking[1] = 1 }), status.Degraded,
 			"all keys can be read and written, but 1 of 1,200 partitions has too few replicas\nthe nodes are rebuilding the missing replicas"},
@@ -129,7 +129,7 @@ func TestStatusGroupsFullNodesInOneMessage(t *testing.T) {
 	(&evaluation{Status: s}).noteIndexes()
 
 	want := []string{
-		"a, b, c are full, and stay ready because no ready node has space; " +
+		"a, b, c are full, and stay ready for clients because no other ready node has space; " +
 			"delete keys, add a node, or free disk space and restart with a higher memory limit; see which keys take the space: dht du",
 		"listings are slow, because there is no room for the key index on a, b, c",
 	}
@@ -291,7 +291,7 @@ func TestStatusAdvisesStoppingSlowNodeOnlyIfReplaceable(t *testing.T) {
 			tt.change(s)
 		})
 
-		if got := strings.Contains(fmt.Sprint(s.Reasons), "stop it"); got != tt.want {
+		if got := strings.Contains(fmt.Sprint(s.Reasons), "stop the node"); got != tt.want {
 			t.Errorf("%s: got %q", tt.what, s.Reasons)
 		}
 	}

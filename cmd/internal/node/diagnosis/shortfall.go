@@ -81,7 +81,7 @@ func (s *evaluation) shortfallPhrase(node, zone string) string {
 	if i < 0 {
 		return ""
 	}
-	return fmt.Sprintf(", but lack about %s for that; %s", english.MiB(s.Shortfalls[i].Bytes), s.spaceRemedy())
+	return fmt.Sprintf(", but need about %s more space for that; %s", english.MiB(s.Shortfalls[i].Bytes), s.spaceRemedy())
 }
 
 // evaluateSpace reports replicas that are waiting for space, or soon will be. If there are none, it notes the nodes and
@@ -93,14 +93,14 @@ func (s *evaluation) evaluateSpace() {
 		limited := slices.DeleteFunc(slices.Clone(s.Nodes), func(n status.NodeStatus) bool {
 			return n.Limit == nil || n.Target < *n.Limit || n.State == status.NodeLeaving
 		})
-		waiting := s.partitionsPhrase(s.NoRoom, "waits", "wait") + " for room for a replica"
+		waiting := s.partitionsPhrase(s.NoRoom, "waits", "wait") + " for space to build a replica"
 		if s.NoRoomBytes > 0 {
-			waiting += ": the nodes lack about " + english.MiB(s.NoRoomBytes)
+			waiting += ": the nodes' free space is short by about " + english.MiB(s.NoRoomBytes)
 		}
 		s.addReason("%s; the space left on %s is reserved for client writes (--repair-reserve); %s", waiting, formatNames(limited), remedy)
 		return
 	case s.NoRoomBytes > 0:
-		s.addReason("the nodes lack about %s to rebuild all replicas; %s", english.MiB(s.NoRoomBytes), remedy)
+		s.addReason("the nodes need about %s more space to rebuild all replicas; %s", english.MiB(s.NoRoomBytes), remedy)
 		return
 	}
 
@@ -119,7 +119,8 @@ func (s *evaluation) evaluateSpace() {
 	}
 
 	addNote := func(lost string, bytes int64) {
-		s.Notes = append(s.Notes, fmt.Sprintf("if %s is lost, the others lack up to %s to rebuild its replicas; %s", lost, english.MiB(bytes), remedy))
+		s.Notes = append(s.Notes, fmt.Sprintf("if %s is lost, the other nodes need up to %s more space to rebuild its replicas; %s",
+			lost, english.MiB(bytes), remedy))
 	}
 	switch len(nodes) {
 	case 0:

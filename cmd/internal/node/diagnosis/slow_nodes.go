@@ -80,7 +80,7 @@ func (s *evaluation) reportSlowNodes(m *partition.Map, replaceAfter time.Duratio
 			s.addReason("%s is slow because of its %s", sick.Node, sick.Cause)
 		case sick.Bypassed && s.shouldBeReplaced(sick.Node, m, replaceAfter):
 			s.addReason("%s %s; the cluster has bypassed it for over %s, but does not rebuild the replicas of a running node; "+
-				"stop it, and the rebuild starts after another %[3]s; to rebuild as soon as it has stopped: dht forget %[4]s",
+				"if you stop the node, the rebuild starts after another %[3]s; to skip that wait, stop the node and run: dht forget %[4]s",
 				sick.Node, text.symptom, english.Duration(replaceAfter), shell.Operand(sick.Node))
 		case sick.Bypassed:
 			s.addReason("%s %s; the cluster bypasses it until it has been healthy for a while; %s", sick.Node, text.symptom, text.advice)

@@ -36,7 +36,7 @@ func (mg *Merger) skipCorruption(ctx context.Context, replica storage.Replica, c
 		end = endOfCorruption(start, func(key []byte) bool { return ctx.Err() != nil || mg.canScanAfter(replica.Slot, key) })
 	} else if end == nil || !mg.hasCorruptValue(replica.Slot, end) {
 		// The corruption cannot be located, so fail, and retry after a restart.
-		return fmt.Errorf("read the data to import: %w", cause)
+		return fmt.Errorf("cannot read the data to import: %w", cause)
 	}
 	if err := ctx.Err(); err != nil {
 		return err

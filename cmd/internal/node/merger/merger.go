@@ -84,7 +84,7 @@ type Config struct {
 func New(ctx context.Context, cfg Config) (*Merger, error) {
 	replicas, err := cfg.Store.Replicas(cfg.Intent.From)
 	if err != nil {
-		return nil, fmt.Errorf("read the data to import: %w", err)
+		return nil, fmt.Errorf("cannot read the data to import: %w", err)
 	}
 
 	mg := &Merger{
@@ -167,7 +167,7 @@ func (mg *Merger) readBatch(ctx context.Context) ([]record, error) {
 		case err == nil, isCorrupt && len(records) > 0:
 			return records, nil
 		case !isCorrupt:
-			return nil, fmt.Errorf("read the data to import: %w", err)
+			return nil, fmt.Errorf("cannot read the data to import: %w", err)
 		}
 
 		if err := mg.skipCorruption(ctx, replica, err); err != nil {
@@ -262,7 +262,7 @@ func (mg *Merger) MergeKey(ctx context.Context, key []byte) error {
 func (mg *Merger) writeKey(c storage.Replica, key []byte) error {
 	value, found, closer, err := mg.Store.Get(c.Slot, key, math.MaxInt)
 	if err != nil {
-		return fmt.Errorf("read the data to import: %w", err)
+		return fmt.Errorf("cannot read the data to import: %w", err)
 	}
 	value.Value = bytes.Clone(value.Value)
 	if err := closer.Close(); err != nil || !found {

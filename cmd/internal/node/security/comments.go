@@ -34,7 +34,7 @@ func (g *Guard) logComments() {
 	switch now.accepted {
 	case g.comments.accepted:
 	case "":
-		g.log.Info("no comment counts as a cluster secret any more")
+		g.log.Info("comment lines are no longer accepted as cluster secrets")
 	default:
 		g.log.Warn("a comment line is accepted as a cluster secret, so anyone who guesses it can act as a node; "+transport.CommentRemedy,
 			"where", now.accepted)

@@ -20,9 +20,9 @@ func (c *Config) Validate() error {
 	hasCert, hasKey := c.TLSCert != "", c.TLSKey != ""
 	switch {
 	case c.credentialSources() > 1:
-		return errors.New("give one of --secret-file, --node-certs and DHT_SECRET")
+		return errors.New("give only one of --secret-file, --node-certs and DHT_SECRET")
 	case hasCert != hasKey, c.TLSCA != "" && !hasCert:
-		return errors.New("give --tls-cert and --tls-key together, and --tls-ca only with them")
+		return errors.New("--tls-cert and --tls-key must be given together, and --tls-ca requires both")
 	}
 	return nil
 }
@@ -56,7 +56,7 @@ func (c *Config) CheckExposed() error {
 	if c.Insecure || missing == nil {
 		return nil
 	}
-	return fmt.Errorf("%w\nor allow it with --insecure", missing)
+	return fmt.Errorf("%w\nor accept this risk with --insecure", missing)
 }
 
 // missingAuth says which authentication is missing and how to set it up, or returns nil.

@@ -63,7 +63,7 @@ func Open(c *Config, log *slog.Logger) (g Guard, err error) {
 
 	if c.TLSCert != "" {
 		if g.Certificate, err = httpapi.OpenCertificate(c.TLSCert, c.TLSKey, c.TLSCA, g.Credentials.IsNodes, log); err != nil {
-			return g, fmt.Errorf("TLS for clients: %w", err)
+			return g, fmt.Errorf("cannot set up TLS for clients: %w", err)
 		}
 	}
 
@@ -72,7 +72,7 @@ func Open(c *Config, log *slog.Logger) (g Guard, err error) {
 		access.Certificate = g.Certificate
 	}
 	if g.Access, err = httpapi.OpenAccess(access); err != nil {
-		return g, fmt.Errorf("tokens: %w", err)
+		return g, fmt.Errorf("cannot load the tokens: %w", err)
 	}
 	return g, nil
 }
