@@ -79,16 +79,16 @@ func (s *State) bootstrap(h header, b *bootstrap) Refusal {
 func checkSettings(s partition.Settings) error {
 	var errs []error
 	if s.Partitions < 1 || s.Partitions > partition.MaxPartitions {
-		errs = append(errs, fmt.Errorf("%d partitions, want 1 to %d", s.Partitions, partition.MaxPartitions))
+		errs = append(errs, fmt.Errorf("the partition count is %d, but must be 1 to %d", s.Partitions, partition.MaxPartitions))
 	}
 	if s.Replicas < 1 || s.Replicas > partition.MaxReplicas {
-		errs = append(errs, fmt.Errorf("%d replicas, want 1 to %d", s.Replicas, partition.MaxReplicas))
+		errs = append(errs, fmt.Errorf("the replica count is %d, but must be 1 to %d", s.Replicas, partition.MaxReplicas))
 	}
 	if len(s.Name) > maxStringLen {
-		errs = append(errs, fmt.Errorf("a name of %d bytes, want %d at most", len(s.Name), maxStringLen))
+		errs = append(errs, fmt.Errorf("the name has %d bytes: at most %d are allowed", len(s.Name), maxStringLen))
 	}
 	if s.Hash != "xxhash64" {
-		errs = append(errs, fmt.Errorf("hash %q, want \"xxhash64\"", s.Hash))
+		errs = append(errs, fmt.Errorf("the hash function is %q, but must be \"xxhash64\"", s.Hash))
 	}
 	return errors.Join(errs...)
 }

@@ -37,7 +37,7 @@ func InspectDirectory(dir string, cluster partition.ClusterID, self partition.No
 	cfg := Config{Dir: dir, Cluster: cluster, Self: self, Fatal: func(error) {}} // Raft is not running, so errors need not be fatal
 	s, err := cfg.openDirectory()
 	if err != nil {
-		return Record{}, fmt.Errorf("read %s: %w", dir, err)
+		return Record{}, fmt.Errorf("cannot read %s: %w", dir, err)
 	}
 	record, err := inspect(s)
 	return record, errors.Join(err, s.Close())

@@ -49,7 +49,7 @@ func (r *Raft) call(ctx context.Context, to partition.NodeID, req request) (resp
 		err = unseal(b, &resp)
 	}
 	if err != nil {
-		return response{}, fmt.Errorf("ask %v: %w", to, err)
+		return response{}, fmt.Errorf("Raft request to node %v: %w", to, err)
 	}
 	return resp, nil
 }
@@ -72,7 +72,7 @@ func (r *Raft) HandleCall(_ context.Context, from partition.NodeID, body []byte)
 		return nil // the diverged map could wrongly tell the caller that it was removed
 	case (len(req.Propose) > 0 || req.Stop != 0) && r.isLeader() && m != nil && !m.HasPeer(from):
 		// Only peers may append to the log. The leader can check this, because its map is the newest.
-		r.log.Warn("request refused: not from a peer", "from", from)
+		r.log.Warn("request refused: the sender is not a member of this cluster", "from", from)
 		return nil
 	case len(req.Propose) > 0:
 		// An unreadable entry would be fatal on every node, so validate it before it enters the log.

@@ -112,7 +112,7 @@ func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 		err = nil
 	}
 	if len(body) > limit {
-		err = codedErrorf(http.StatusRequestEntityTooLarge, tooLargeCode(what), "%s of more than %d bytes: that exceeds the limit", what, limit)
+		err = codedErrorf(http.StatusRequestEntityTooLarge, tooLargeCode(what), "%s of more than %d bytes exceeds the size limit", what, limit)
 		return nil, release, err
 	}
 	return body, release, bodyError(err, what, len(body))
@@ -198,7 +198,7 @@ func (l *limiter) writeJSON(w http.ResponseWriter, r *http.Request, v any) error
 	return l.writeEncoded(w, r, func() ([]byte, error) {
 		body, err := json.Marshal(v)
 		if err != nil {
-			return nil, fmt.Errorf("encode the response: %w", err)
+			return nil, fmt.Errorf("cannot encode the response: %w", err)
 		}
 		w.Header().Set("Content-Type", "application/json")
 		return append(body, '\n'), nil

@@ -24,7 +24,8 @@ func ParseContacts(list string) ([]Contact, error) {
 	}
 
 	if len(contacts) > maxContacts {
-		return nil, fmt.Errorf("%w: the list has %d entries: name up to %d; one reachable node is enough", ErrJoin, len(contacts), maxContacts)
+		return nil, fmt.Errorf("%w: the list has %d entries: at most %d are allowed; one reachable node is enough",
+			ErrJoin, len(contacts), maxContacts)
 	}
 	if len(contacts) == 0 {
 		return nil, fmt.Errorf("%w: the list is empty: name peers of the cluster to join as name:host:port, one per line", ErrJoin)

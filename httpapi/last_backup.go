@@ -105,7 +105,8 @@ func parseLastBackup(query url.Values) (at time.Time, every time.Duration, err e
 	}
 	every, err = time.ParseDuration(query.Get("every"))
 	if err != nil || every < time.Second || every > maxBackupInterval {
-		return at, 0, httpErrorf(http.StatusBadRequest, "every=%q: give a second to ten years, such as 1m or 24h", excerpt.Of(query.Get("every")))
+		return at, 0, httpErrorf(http.StatusBadRequest, "every=%q: give a duration from one second to ten years, such as 1m or 24h",
+			excerpt.Of(query.Get("every")))
 	}
 	return at, every, nil
 }

@@ -78,7 +78,7 @@ func (k *keyHandler) readOwner(w http.ResponseWriter, r *http.Request) ([]byte, 
 	if r.Header["If-Match"] != nil || r.Header["If-None-Match"] != nil {
 		return nil, httpErrorf(http.StatusBadRequest, "%s has its own precondition: leave out If-Match and If-None-Match", r.Method)
 	}
-	owner, release, err := k.limiter.readBody(w, r, kv.MaxLockOwner, "lock")
+	owner, release, err := k.limiter.readBody(w, r, kv.MaxLockOwner, "lock owner")
 	release()
 	return owner, err
 }

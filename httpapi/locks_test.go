@@ -88,7 +88,7 @@ func TestLockRejectsInvalidRequests(t *testing.T) {
 	f.do(t, "UNLOCK", "/db/k?ttl=5", "anna").expectLine(t, 400, "unknown parameter")
 	f.do(t, "LOCK", "/db/k?ttl=0", "anna").expectLine(t, 400, "DHT-TTL")
 	f.do(t, "LOCK", "/db/"+strings.Repeat("k", 4092), "anna").expectLine(t, 414, "4097 bytes")
-	f.do(t, "LOCK", "/db/k", strings.Repeat("x", 70_000)).expectLine(t, 413, "lock of 70000 bytes")
+	f.do(t, "LOCK", "/db/k", strings.Repeat("x", 70_000)).expectLine(t, 413, "lock owner of 70000 bytes")
 	if len(f.table.records) > 0 {
 		t.Errorf("refused locks have written %v", f.table.records)
 	}

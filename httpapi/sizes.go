@@ -20,7 +20,8 @@ const contentOverhead = 1
 // serveSizes handles GET /db?sizes. Each line of the response is a sizes.Report.
 func (s *listHandler) serveSizes(w http.ResponseWriter, r *http.Request, l partition.Listing, out *listingWriter) error {
 	if l.Limit > sizes.MaxLimit {
-		return httpErrorf(http.StatusBadRequest, "limit=%d: give at most %d, and a longer prefix to see more", l.Limit, sizes.MaxLimit)
+		return httpErrorf(http.StatusBadRequest, "limit=%d: give at most %d; to see more detail, request a longer prefix",
+			l.Limit, sizes.MaxLimit)
 	}
 	out.format = formatLines
 	w.Header().Set("Content-Type", out.contentType())

@@ -68,7 +68,7 @@ func (c *ReplicaCounts) UnmarshalJSON(text []byte) error {
 	*c = 0
 	for _, n := range list {
 		if n < 1 || n > MaxReplicas {
-			return fmt.Errorf("%d replicas, want 1 to %d", n, MaxReplicas)
+			return fmt.Errorf("the replica count is %d, but must be 1 to %d", n, MaxReplicas)
 		}
 		*c = c.With(n)
 	}

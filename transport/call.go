@@ -49,11 +49,11 @@ func (t *Transport) Call(ctx context.Context, to partition.NodeID, lane partitio
 func (t *Transport) roundTrip(ctx context.Context, kind frameKind, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
 	c, err := t.outboundConn(to, lane)
 	if err != nil {
-		return nil, fmt.Errorf("call %v: %w: %w", to, wire.ErrNotSent, err)
+		return nil, fmt.Errorf("request to node %v: %w: %w", to, wire.ErrNotSent, err)
 	}
 	reply, err := c.call(ctx, kind, body...)
 	if err != nil {
-		return nil, fmt.Errorf("call %v: %w", to, err)
+		return nil, fmt.Errorf("request to node %v: %w", to, err)
 	}
 	return reply, nil
 }
@@ -169,7 +169,7 @@ func (c *conn) deliverReply(f frame) {
 	case frameTooLarge:
 		r.err = wire.ErrTooLarge
 	case frameLost:
-		r.err = fmt.Errorf("%w: the peer has too many replies waiting", wire.ErrLost)
+		r.err = fmt.Errorf("%w: the peer dropped the response, because its send queue is full", wire.ErrLost)
 	}
 	call.result <- r
 }

@@ -99,7 +99,7 @@ func readFrame(in *bufio.Reader, limit int, reserve func(size int) error) (f fra
 		}
 		f.body = wire.NewBody(int(size))
 		if _, err := io.ReadFull(in, f.body); err != nil {
-			return f, fmt.Errorf("in the middle of a frame: %w", err)
+			return f, fmt.Errorf("cannot read the rest of a frame: %w", err)
 		}
 	}
 

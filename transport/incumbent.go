@@ -44,7 +44,8 @@ func (t *Transport) checkIncumbent(newcomer Identity) *Refusal {
 	switch {
 	case err == nil && responder == incumbent:
 		t.logCopy(newcomer, incumbent)
-		return refuse(http.StatusLocked, "node %v runs at %s, and the caller has a copy of its data", incumbent.Node, incumbent.Address)
+		return refuse(http.StatusLocked, "node %v runs at %s, and the connecting process uses a copy of its data directory",
+			incumbent.Node, incumbent.Address)
 	case err == nil, errors.Is(err, syscall.ECONNREFUSED):
 		return nil
 	}

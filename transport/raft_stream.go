@@ -61,7 +61,7 @@ func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	case <-c.ctx.Done():
 	}
 	if !timer.Stop() || c.ctx.Err() != nil {
-		return nil, fmt.Errorf("raft stream to %v: %w", id, context.Cause(c.ctx))
+		return nil, fmt.Errorf("cannot open a Raft connection to node %v: %w", id, context.Cause(c.ctx))
 	}
 	return raftStream{c.nc, c}, nil
 }

@@ -142,7 +142,7 @@ func keysOf(secrets []secretLine) *nodeKeys {
 	secretKeys := sync.OnceValue(func() []string { return publicKeysOfSecrets(secrets) })
 	return &nodeKeys{own: *certificates[0], secretKeys: secretKeys, verify: func(chain []*x509.Certificate) error {
 		if findKey(certificates, chain) == nil && findKey(variants(), chain) == nil {
-			return errors.New("it has another secret")
+			return errors.New("it uses a different cluster secret")
 		}
 		return nil
 	}}

@@ -58,7 +58,7 @@ func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Strea
 	r.transport.NetworkTransport.SetHeartbeatHandler(r.onHeartbeat)
 	r.background.Go(r.receive)
 	if err := r.electSoleVoter(conf); err != nil {
-		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.Close())
+		return nil, errors.Join(fmt.Errorf("cannot start raft: %w", err), r.Close())
 	}
 	r.background.Go(r.backOffElections)
 	return r, nil
@@ -107,7 +107,7 @@ func load(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Stream
 		err = store.startErr
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.transport.Close())
+		return nil, errors.Join(fmt.Errorf("cannot start raft: %w", err), r.transport.Close())
 	}
 
 	store.started.Store(true)

@@ -52,7 +52,7 @@ func (c *Client) Increment(ctx context.Context, key string, delta int64, options
 	var sum int64
 	add.parseOutcome = func(body []byte) (err error) {
 		if sum, err = strconv.ParseInt(string(bytes.TrimSpace(body)), 10, 64); err != nil {
-			return add.fail(fmt.Errorf("read the sum: %w", err), true)
+			return add.fail(fmt.Errorf("cannot read the sum: %w", err), true)
 		}
 		return nil
 	}

@@ -31,14 +31,14 @@ func checkIdempotentWrite(ctx context.Context, write *call) error {
 	case given && idempotencyKey == "":
 		return badArgument(write.name(), "an idempotency key must not be empty")
 	case write.wait >= time.Second:
-		return rejectIdempotencyKey(ctx, write.name(), "a write with an idempotency key cannot wait")
+		return rejectIdempotencyKey(ctx, write.name(), "a write with an idempotency key cannot wait: remove Condition.Wait or WithIdempotencyKey")
 	}
 	return nil
 }
 
 func checkOperation(request string, o *Op) error {
 	if o.Op == opWithWait {
-		return badArgument(request, "the operation on %.200q has a Condition.Wait, but only a single call can wait", o.Key)
+		return badArgument(request, "the operation on %.200q has a Condition.Wait, but batches and transactions cannot wait", o.Key)
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func checkBatchOperation(ctx context.Context, o *record.Operation) error {
 	if o.Op == "get" || o.Op == "restore" { // safe to retry
 		return nil
 	}
-	return rejectIdempotencyKey(ctx, "Batch", "a repeated batch would write again: use Atomic")
+	return rejectIdempotencyKey(ctx, "Batch", "batches do not support one, so a retry would write again: use Atomic")
 }
 
 func checkLock(ctx context.Context, request string, ttl time.Duration) error {
@@ -86,7 +86,7 @@ func checkUpdate(ctx context.Context) error {
 func checkChanges(changes []record.Operation, read readSet) error {
 	for _, o := range changes {
 		if _, ok := read[o.Key]; ok && o.IfMatch+o.IfNoneMatch != "" {
-			return badArgument("Update", "the operation on %q has a condition, but Update sets that for the keys it reads", o.Key)
+			return badArgument("Update", "the operation on %q has a condition, but Update sets its own conditions on the keys it reads", o.Key)
 		}
 	}
 	return nil

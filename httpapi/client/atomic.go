@@ -112,20 +112,20 @@ func parseAnswers(body []byte, operations []record.Operation) ([]record.Answer, 
 	answers := make([]record.Answer, len(operations))
 	for i := range answers {
 		if len(body) == 0 {
-			return nil, fmt.Errorf("read the response: it has %d lines for %d operations", i, len(operations))
+			return nil, fmt.Errorf("cannot read the response: it has %d lines for %d operations", i, len(operations))
 		}
 
 		var item []byte
 		var err error
 		item, body = raw.Cut(body)
 		if answers[i], err = raw.ParseAnswer(item); err != nil {
-			return nil, fmt.Errorf("read the response: %w", err)
+			return nil, fmt.Errorf("cannot read the response: %w", err)
 		}
 		answers[i].Key = operations[i].Key
 	}
 
 	if len(body) > 0 {
-		return nil, fmt.Errorf("read the response: it has too many lines for %d operations", len(operations))
+		return nil, fmt.Errorf("cannot read the response: it has too many lines for %d operations", len(operations))
 	}
 	return answers, nil
 }

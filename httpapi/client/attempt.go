@@ -74,7 +74,7 @@ func (a *attempt) sendAndRead() (body []byte, header http.Header, err error) {
 	// A 2xx status proves that a write took effect, so ignore a failure to read its body, which is usually empty. A
 	// partial body is still an error, because the truncated sum of an Add would be a wrong number.
 	if err != nil && (!a.call.isWrite() || len(body) > 0 || errors.Is(err, lines.ErrTooLong)) {
-		return nil, nil, a.call.fail(fmt.Errorf("read the response: %w", err), true)
+		return nil, nil, a.call.fail(fmt.Errorf("cannot read the response: %w", err), true)
 	}
 	return body, resp.Header, nil
 }

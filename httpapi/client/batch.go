@@ -176,7 +176,7 @@ func (b *batchRequest) yieldItems(next func() ([]byte, error)) error {
 			a, err = raw.ParseAnswer(text)
 		}
 		if err != nil {
-			return b.fail(fmt.Errorf("read the response: %w", err), true)
+			return b.fail(fmt.Errorf("cannot read the response: %w", err), true)
 		}
 		if a.Ended {
 			return operationError(b.name(), &a)

@@ -25,7 +25,7 @@ func (c *Client) Count(ctx context.Context, prefix string) (int64, error) {
 	digits, complete := bytes.CutSuffix(body, []byte("\n"))
 	keys, err := strconv.ParseInt(string(bytes.TrimSpace(digits)), 10, 64)
 	if err != nil || !complete {
-		return 0, count.fail(fmt.Errorf("read the count: %.40q is not a number on a line", bytes.TrimSpace(body)), false)
+		return 0, count.fail(fmt.Errorf("cannot read the count: %.40q is not a number on a line", bytes.TrimSpace(body)), false)
 	}
 	return keys, nil
 }

@@ -92,7 +92,7 @@ func (s session) yieldPage(ctx context.Context, page call, yield func(record.Rec
 		item, body = raw.Cut(body)
 		r, err := raw.ParseRecord(item)
 		if err != nil {
-			yield(r, page.fail(fmt.Errorf("read the listing: %w", err), false))
+			yield(r, page.fail(fmt.Errorf("cannot read the listing: %w", err), false))
 			return nil, false
 		}
 		if !yield(r, nil) {
@@ -158,7 +158,7 @@ func (c *Client) Keys(ctx context.Context) iter.Seq2[string, error] {
 				key, err = url.PathUnescape(strings.TrimSuffix(string(line), "\r\n"))
 			}
 			if err != nil {
-				yield("", listing.fail(fmt.Errorf("read the listing: %w", err), false))
+				yield("", listing.fail(fmt.Errorf("cannot read the listing: %w", err), false))
 				return
 			}
 

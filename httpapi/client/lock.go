@@ -139,7 +139,8 @@ func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.
 			continue
 		case token == noVersion: // as a fencing token, it would be higher than all later ones
 			put := call{method: http.MethodPost, path: keyPath + l.key}
-			return put.fail(errors.New("a lock needs the ETag as its fencing token, but a proxy removes it"), true)
+			return put.fail(errors.New("a lock needs the ETag as its fencing token, but the response has none: "+
+				"check whether a proxy removes that header"), true)
 		}
 
 		// The TTL may have started as early as the request, which may have waited long, or even earlier if a

@@ -66,7 +66,7 @@ func (c *Client) RestoreExactly(ctx context.Context, b *OpenedBackup, opts Exact
 
 	return c.runRestore(ctx, opts.RetryFor, func(ctx context.Context, s session, report reportFunc) error {
 		if !strings.HasPrefix(opts.Prefix, covered.Prefix) {
-			return fmt.Errorf("the backup has only the keys with the prefix %.80q, so it has no keys with the prefix %.80q",
+			return fmt.Errorf("the backup has only the keys with the prefix %.80q, so it cannot be used for an exact restore of the prefix %.80q",
 				covered.Prefix, opts.Prefix)
 		}
 		plan, err := s.planStreams(ctx)
@@ -170,7 +170,8 @@ func listKeys(ctx context.Context, stream *retrier, prefix, after string) (page 
 				return err
 			}
 			if r.Key <= after || !strings.HasPrefix(r.Key, prefix) {
-				return fmt.Errorf("the listing of the prefix %.80q is wrong: it has %.80q after %.80q", prefix, r.Key, after)
+				return fmt.Errorf("the listing of the prefix %.80q has a key that is out of order or lacks the prefix: %.80q after %.80q",
+					prefix, r.Key, after)
 			}
 
 			page = append(page, r)

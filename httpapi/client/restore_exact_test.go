@@ -190,7 +190,7 @@ func TestExactRestoreDeletesOnlyWhatTheBackupCovered(t *testing.T) {
 		"beside it":                    {header: ofB, prefix: "c", left: all, err: "has only the keys with"},
 		"a node that had left":         {header: `"left":true,"cluster":"other",`, left: all, err: "had left"},
 		"into that node":               {header: `"left":true,"cluster":"c",`, left: "b1"},
-		"a proxy that drops the query": {prefix: "b", ignoresPrefix: true, left: all, err: "is wrong"},
+		"a proxy that drops the query": {prefix: "b", ignoresPrefix: true, left: all, err: "out of order or lacks the prefix"},
 		"keys out of order":            {second: "a", left: all, err: "out of order"},
 	} {
 		simulated(t, func(t *testing.T) {

@@ -120,7 +120,7 @@ func (s *keySet) contains(key string) (bool, error) {
 			return false, nil
 		}
 		if err := run.advance(); err != nil {
-			return false, fmt.Errorf("read the names of the backup's keys: %w", err)
+			return false, fmt.Errorf("cannot read the names of the backup's keys: %w", err)
 		}
 	}
 	return string(run.key) == key, nil

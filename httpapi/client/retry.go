@@ -337,7 +337,7 @@ func (r *retrier) finalError(ctx context.Context, err error) error {
 	case r.hadUnknownOutcome && !isRemembered:
 		reqErr.markUnknown("an earlier attempt may have taken effect")
 	case conditionFailed && r.mayHaveArrived && !r.call.isRetryable():
-		reqErr.markUnknown("an earlier attempt may have changed it")
+		reqErr.markUnknown("an earlier attempt may have changed the key")
 	}
 	return err
 }

@@ -136,7 +136,7 @@ func readJSON[T any](ctx context.Context, s session, get call) (v T, err error) 
 		err = errNoNode
 	}
 	if err != nil {
-		return *new(T), get.fail(fmt.Errorf("read the response: %w", err), false)
+		return *new(T), get.fail(fmt.Errorf("cannot read the response: %w", err), false)
 	}
 	return v, nil
 }

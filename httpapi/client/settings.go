@@ -64,7 +64,7 @@ func (c *Client) Configure(ctx context.Context, change SettingsChange) (*Setting
 
 	settings := new(Settings)
 	if err := json.Unmarshal(body, settings); err != nil {
-		return nil, request.fail(fmt.Errorf("parse the response: %w", err), true)
+		return nil, request.fail(fmt.Errorf("cannot parse the response: %w", err), true)
 	}
 	return settings, nil
 }

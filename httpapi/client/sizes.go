@@ -47,7 +47,7 @@ func (s session) readSizes(ctx context.Context, get call, progress func(sizes.Si
 			err = json.Unmarshal(line, &report)
 		}
 		if err != nil {
-			return sizes.Report{}, get.fail(fmt.Errorf("read the sizes: %w", err), true)
+			return sizes.Report{}, get.fail(fmt.Errorf("cannot read the sizes: %w", err), true)
 		}
 
 		if report.Done {

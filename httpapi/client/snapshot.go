@@ -106,7 +106,7 @@ func (s *snapshotResponse) fail(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) { // a node cannot report an error once the response has begun
 		err = fmt.Errorf("%w; dht status shows whether a node has failed or a replica is corrupt", err)
 	}
-	return s.request.fail(fmt.Errorf("read partition %d: %w", s.partition, err), false)
+	return s.request.fail(fmt.Errorf("cannot read partition %d: %w", s.partition, err), false)
 }
 
 func (s *snapshotResponse) close() {

@@ -144,7 +144,7 @@ func readEvent(in *bufio.Reader, request *call) (record.Event, error) {
 	e, err := record.ParseEvent(line)
 	switch {
 	case err != nil:
-		return e, request.fail(fmt.Errorf("read the watch: %w", err), false)
+		return e, request.fail(fmt.Errorf("cannot read the watch: %w", err), false)
 	case e.Kind == record.EventEnd:
 		return e, &Error{Request: request.name(), Code: e.Code, Err: errors.New(e.Detail)}
 	}

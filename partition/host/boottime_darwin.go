@@ -12,7 +12,7 @@ import (
 func BootTime() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC_RAW, &ts); err != nil {
-		panic(fmt.Sprintf("read CLOCK_MONOTONIC_RAW: %v", err))
+		panic(fmt.Sprintf("cannot read CLOCK_MONOTONIC_RAW: %v", err))
 	}
 	return time.Duration(ts.Nano())
 }

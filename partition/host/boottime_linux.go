@@ -18,7 +18,7 @@ func BootTime() time.Duration {
 	var ts unix.Timespec
 	_, _, errno := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0)
 	if errno != 0 {
-		panic(fmt.Sprintf("read CLOCK_BOOTTIME: %v", errno))
+		panic(fmt.Sprintf("cannot read CLOCK_BOOTTIME: %v", errno))
 	}
 	return time.Duration(ts.Nano())
 }

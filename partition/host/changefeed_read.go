@@ -188,7 +188,7 @@ func (cf *changefeeds) readLog(p partition.ID, after, upto partition.Seq, f func
 
 	cf.replicas.reportCorruption(p, slot, err)
 	if err == nil && next <= upto { // the log was truncated, or the replica replaced, after logStates
-		return fmt.Errorf("%w: the log of partition %d has changed", partition.ErrUnavailable, p)
+		return fmt.Errorf("%w: the log of partition %d was truncated or replaced while it was being read", partition.ErrUnavailable, p)
 	}
 	return err
 }

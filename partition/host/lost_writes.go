@@ -68,7 +68,8 @@ func (r *rescuer) run(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			r.logger.Error("a part of a replica cannot be read, and is lost", "partition", job.Partition, "error", err)
+			r.logger.Error("some lost writes cannot be restored, because part of this node's replica cannot be read",
+				"partition", job.Partition, "error", err)
 		}
 
 		r.jobDone(job, replica.JobResult{})

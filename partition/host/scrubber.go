@@ -83,7 +83,7 @@ func (s *scrubber) scrubRaft(ctx context.Context) {
 		}
 
 		if time.Since(start) >= storage.ScrubPatience {
-			s.logger.Error("Raft's file is corrupt: check the disk", "error", err)
+			s.logger.Error("the Raft log (raft.db) is corrupt: check the disk", "error", err)
 			s.raftCorruption.Store(&err)
 			s.raftCorruptCount.Add(1)
 			return

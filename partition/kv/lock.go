@@ -123,7 +123,7 @@ func (k *Key) Unlock(ctx context.Context, owner []byte) (WriteResult, error) {
 
 func checkOwner(owner []byte) error {
 	if len(owner) > MaxLockOwner {
-		return errorf(TooLarge, "lock of %d bytes: at most %d are allowed", len(owner), MaxLockOwner)
+		return errorf(TooLarge, "the lock's owner name has %d bytes: at most %d are allowed", len(owner), MaxLockOwner)
 	}
 	return nil
 }

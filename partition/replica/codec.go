@@ -70,7 +70,7 @@ func DecodeMessage(b []byte) (Message, error) {
 	}
 
 	if err := c.End(); err != nil || m == nil {
-		return nil, fmt.Errorf("message between nodes, %d bytes: %w", len(b), wire.ErrMalformed)
+		return nil, fmt.Errorf("cannot decode a %d-byte message from another node: %w", len(b), wire.ErrMalformed)
 	}
 	return m, nil
 }

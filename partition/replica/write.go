@@ -254,7 +254,7 @@ func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 
 	if p.node.full {
 		if p.hasSuccessor() {
-			return fmt.Errorf("%w: partition %d is moving off a full node", partition.ErrUnavailable, p.id)
+			return fmt.Errorf("%w: partition %d is moving off a node that is out of space", partition.ErrUnavailable, p.id)
 		}
 		return fmt.Errorf("%w at the primary: delete keys, add space, or add a node", partition.ErrNoSpace)
 	}

@@ -72,7 +72,7 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 
 	resp, err := r.send(caller.Context, row.Primary, req)
 	if err != nil {
-		return fmt.Errorf("call %s: %w", routes.primaryName(p), err)
+		return fmt.Errorf("request to %s: %w", routes.primaryName(p), err)
 	}
 
 	waits, body := rpc.CutWaits(resp)

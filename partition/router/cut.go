@@ -191,7 +191,7 @@ func (r *Router) readCutPage(ctx context.Context, view txn.View, req *rpc.Snapsh
 		}
 		holder, ok := routes.Peer(view.Holder)
 		if !ok {
-			return 0, fmt.Errorf("%w: the node that had it is not in this cluster", txn.ErrViewLost)
+			return 0, fmt.Errorf("%w: the node that held the snapshot is not in this cluster", txn.ErrViewLost)
 		}
 
 		resp := rpc.CutPage{SnapshotPage: *req, Cut: view.Cut, Changes: view.Changes, Since: view.Since}

@@ -140,7 +140,7 @@ func (b *Batch) Append(s Slot, e *partition.Entry, commit partition.Seq) {
 		return
 	}
 	if e.Kind < partition.EntryPut || e.Kind > partition.EntryTombstone {
-		b.reject(s, fmt.Errorf("entry %s of kind %d: %w", e.ID, e.Kind, ErrLogMismatch))
+		b.reject(s, fmt.Errorf("cannot append log entry %s, which has the invalid kind %d: %w", e.ID, e.Kind, ErrLogMismatch))
 		return
 	}
 
@@ -153,7 +153,7 @@ func (b *Batch) Append(s Slot, e *partition.Entry, commit partition.Seq) {
 // appendLog appends a log record. It rejects the batch and returns false unless the record follows the last one.
 func (b *Batch) appendLog(c *stagedReplica, r *partition.LogRecord, commit partition.Seq) bool {
 	if !c.pos.Extend(r) {
-		b.reject(c.slot, fmt.Errorf("entry %s after %s: %w", r.ID, c.pos.Last, ErrLogMismatch))
+		b.reject(c.slot, fmt.Errorf("cannot append log entry %s after %s: %w", r.ID, c.pos.Last, ErrLogMismatch))
 		return false
 	}
 	c.pos.Commit = max(c.pos.Commit, commit)
@@ -169,7 +169,7 @@ func (b *Batch) Trim(s Slot, upto partition.Seq) {
 		return
 	}
 	if upto > c.pos.Last.Seq {
-		b.reject(s, fmt.Errorf("trim the log to %d, although it ends at %s: %w", upto, c.pos.Last, ErrLogMismatch))
+		b.reject(s, fmt.Errorf("cannot trim the log to %d, because it ends at %s: %w", upto, c.pos.Last, ErrLogMismatch))
 		return
 	}
 
@@ -203,7 +203,7 @@ func (b *Batch) Drop(g Generation, p partition.ID, s Slot) {
 		b.reject(s, err)
 		return
 	case !found || entry.Slot != s:
-		b.reject(s, fmt.Errorf("drop partition %d of generation %d: %w", p, g, ErrNoReplica))
+		b.reject(s, fmt.Errorf("cannot drop partition %d of generation %d: %w", p, g, ErrNoReplica))
 		return
 	}
 
@@ -226,7 +226,7 @@ func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 
 	switch last := c.pos.Last; {
 	case h.Reset && (last.Seq > 0 || c.pos.Missing != nil):
-		b.reject(s, fmt.Errorf("a full transfer into an existing replica whose log ends at %s: %w", last, ErrLogMismatch))
+		b.reject(s, fmt.Errorf("cannot start a full transfer into an existing replica whose log ends at %s: %w", last, ErrLogMismatch))
 		return
 	case h.Reset:
 		c.pos = partition.PositionAfter(h.After)
@@ -239,7 +239,7 @@ func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 		b.deleteLog(s, 0, last.Seq)
 		c.pos.Restart(h.After)
 	default:
-		b.reject(s, fmt.Errorf("truncate the log after %s, although it spans %d to %s: %w", h.After, c.pos.LogStart, last, ErrLogMismatch))
+		b.reject(s, fmt.Errorf("cannot truncate the log after %s, because it spans %d to %s: %w", h.After, c.pos.LogStart, last, ErrLogMismatch))
 		return
 	}
 

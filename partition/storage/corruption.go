@@ -154,7 +154,7 @@ func (e *extent) explains(err error) bool {
 // leaves space in L0 for queued memtables and for the flushes that restarts cause.
 const maxBlockedDebt = 0.75
 
-var errBlocked = corruptStoreError("a corrupt table cannot be compacted, so there is no room for more writes")
+var errBlocked = corruptStoreError("a corrupt SSTable cannot be compacted, so there is no room for more writes")
 
 // Damage describes the corruption in a store's files.
 type Damage struct {

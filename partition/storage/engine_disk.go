@@ -162,7 +162,7 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 	// Without this marker Pebble would create a new database among the files of the old one.
 	manifest, err := atomicfs.ReadMarker(fsys, dir, "manifest")
 	if err == nil && manifest == "" {
-		err = corruptStoreError("the marker of the manifest is missing")
+		err = corruptStoreError("the marker file that names the current MANIFEST is missing")
 	}
 	if err == nil {
 		err = checkManifest(fsys, dir, manifest)
@@ -316,7 +316,7 @@ func (d *diskEngine) space() (free, total uint64, err error) {
 		return math.MaxUint64, math.MaxUint64, nil
 	}
 	if err != nil {
-		return 0, 0, fmt.Errorf("free space of %s: %w", d.dir, err)
+		return 0, 0, fmt.Errorf("cannot determine the free space of %s: %w", d.dir, err)
 	}
 	return usage.AvailBytes, usage.TotalBytes, nil
 }

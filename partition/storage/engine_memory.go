@@ -90,7 +90,7 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 	for r := b.Reader(); len(r) > 0; {
 		kind, key, val, ok, err := r.Next()
 		if err != nil || !ok {
-			return fmt.Errorf("read a batch: %w", err)
+			return fmt.Errorf("cannot read a batch: %w", err)
 		}
 		if s := slotOf(key); s != last {
 			m = e.lock(key)

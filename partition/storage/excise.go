@@ -77,7 +77,7 @@ func (s *Store) Repair(ctx context.Context) (damaged []SlotRange, err error) {
 		if slices.ContainsFunc(inUse, r.Contains) {
 			damaged = append(damaged, r)
 		} else if err := d.excise(r); err != nil {
-			return ranges, fmt.Errorf("remove the storage slots %d to %d: %w", r.First, r.Last, err)
+			return ranges, fmt.Errorf("cannot remove the storage slots %d to %d: %w", r.First, r.Last, err)
 		}
 	}
 	return damaged, nil
@@ -91,7 +91,7 @@ func (d *diskEngine) corruptSlots(ctx context.Context) ([]SlotRange, error) {
 			continue
 		}
 		if err := d.examine(ctx, path); err != nil {
-			return nil, fmt.Errorf("examine %s: %w", path, err)
+			return nil, fmt.Errorf("cannot examine %s: %w", path, err)
 		}
 	}
 

@@ -19,7 +19,7 @@ type Expiry struct {
 func (r reader) Expiries(s Slot, from Expiry, to partition.Time, f func(at partition.Time, key []byte) (more bool, err error)) error {
 	return r.scan(appendExpiryKey(nil, s, from.At, from.Key), appendExpiryKey(nil, s, to, nil), func(k, _ []byte) (bool, error) {
 		if len(k) < prefixLen+8 {
-			return false, fmt.Errorf("slot %d: %w: expiry key of %d bytes", s, ErrCorrupt, len(k))
+			return false, fmt.Errorf("slot %d: %w: an expiry key has an invalid length of %d bytes", s, ErrCorrupt, len(k))
 		}
 		return f(partition.Time(binary.BigEndian.Uint64(k[prefixLen:])), k[prefixLen+8:])
 	})

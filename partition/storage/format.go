@@ -271,7 +271,7 @@ func decodeData(buf []byte, maxValueLen int) (partition.Record, error) {
 	flagsMatch := flags == wire.Flags(rec.Tombstone, rec.Expires != 0, segmented, summed)
 	tombstoneHasBody := rec.Tombstone && len(buf) > dataHeaderLen
 	if !flagsMatch || tombstoneHasBody {
-		return partition.Record{}, fmt.Errorf("%w: data record of %d bytes with flags %#x", ErrCorrupt, len(buf), flags)
+		return partition.Record{}, fmt.Errorf("%w: a data record of %d bytes has the invalid flags %#x", ErrCorrupt, len(buf), flags)
 	}
 	rec.Value = rest
 	return rec, nil
@@ -304,7 +304,7 @@ func (v indexValue) mayExpire() bool { return v&1 != 0 }
 // verifyChecksum checks that buf has at least minLen bytes and starts with the CRC-32C of the rest.
 func verifyChecksum(buf []byte, minLen int) error {
 	if len(buf) < minLen {
-		return fmt.Errorf("%w: data record of %d bytes", ErrCorrupt, len(buf))
+		return fmt.Errorf("%w: invalid data record of %d bytes", ErrCorrupt, len(buf))
 	}
 	if want, got := binary.BigEndian.Uint32(buf), crc32.Checksum(buf[checksumLen:], castagnoli); got != want {
 		return fmt.Errorf("%w: data record has CRC-32C %08x, should have %08x", ErrCorrupt, got, want)

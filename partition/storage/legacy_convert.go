@@ -69,7 +69,7 @@ func ConvertLegacy(
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("open the store of the first release in %s: %w", from, openError(f.orCause(err), true))
+		return nil, fmt.Errorf("cannot open the store of the first release in %s: %w", from, openError(f.orCause(err), true))
 	}
 	defer func() { err = errors.Join(err, src.Close()) }()
 
@@ -110,7 +110,7 @@ func (c *converter) run() (damaged []DamagedReplica, err error) {
 func (c *converter) convertSlot(s Slot) error {
 	return c.src.scan(appendPrefix(nil, s, 0), appendPrefix(nil, s+1, 0), Ascending, func(k, v []byte) (bool, error) {
 		if err := c.convertKey(k, v); err != nil {
-			return false, fmt.Errorf("convert the key %q: %w", k, err)
+			return false, fmt.Errorf("cannot convert the key %q: %w", k, err)
 		}
 		return true, c.commitIfAbove(convertBatchBytes, false)
 	})
@@ -142,7 +142,7 @@ func checkConversionSpace(fsys vfs.FS, dir string) error {
 
 	usage, err := fsys.GetDiskUsage(dir)
 	if err == nil && usage.AvailBytes < need {
-		err = fmt.Errorf("%w (%d MB are needed, %d MB are free)", ErrNoSpace, need>>20, usage.AvailBytes>>20)
+		err = fmt.Errorf("%w (%d MiB are needed, %d MiB are free)", ErrNoSpace, need>>20, usage.AvailBytes>>20)
 	}
 	return err
 }

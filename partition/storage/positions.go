@@ -82,7 +82,7 @@ func (r reader) position(s Slot) (partition.Position, error) {
 
 	err = r.scanLog(s, 0, func(rec partition.LogRecord, commit partition.Seq) (bool, error) {
 		if !pos.Extend(&rec) {
-			return false, fmt.Errorf("slot %d: %w: log record %s after %s", s, ErrCorrupt, rec.ID, pos.Last)
+			return false, fmt.Errorf("slot %d: %w: log record %s cannot follow %s", s, ErrCorrupt, rec.ID, pos.Last)
 		}
 		pos.Commit = max(pos.Commit, commit)
 		return true, nil

@@ -180,14 +180,14 @@ func (r reader) scanLog(s Slot, after partition.Seq, f func(partition.LogRecord,
 
 func decodeLogRecord(s Slot, k, v []byte) (rec partition.LogRecord, commit partition.Seq, err error) {
 	if len(k) != logKeyLen {
-		return rec, 0, fmt.Errorf("slot %d: %w: log key of %d bytes", s, ErrCorrupt, len(k))
+		return rec, 0, fmt.Errorf("slot %d: %w: invalid log key of %d bytes", s, ErrCorrupt, len(k))
 	}
 
 	c := wire.Decoder(v)
 	codeLogRecord(&c, &rec, &commit)
 	rec.ID.Seq = partition.Seq(binary.BigEndian.Uint64(k[prefixLen:]))
 	if c.End() != nil {
-		return rec, 0, fmt.Errorf("slot %d: %w: log record %d: %x", s, ErrCorrupt, rec.ID.Seq, v)
+		return rec, 0, fmt.Errorf("slot %d: %w: invalid log record %d: %x", s, ErrCorrupt, rec.ID.Seq, v)
 	}
 	return rec, commit, nil
 }

@@ -195,7 +195,7 @@ func (s *Store) markFromSegments(ctx context.Context, slot Slot, marks *segmentM
 	const indexLen = 4
 	return s.scan(appendPrefix(nil, slot, kindSegments), appendPrefix(nil, slot, kindSegments+1), func(k, _ []byte) (bool, error) {
 		if len(k) < prefixLen+indexLen {
-			return false, fmt.Errorf("slot %d: %w: segment key of %d bytes", slot, ErrCorrupt, len(k))
+			return false, fmt.Errorf("slot %d: %w: invalid segment key of %d bytes", slot, ErrCorrupt, len(k))
 		}
 
 		key, index := k[prefixLen:len(k)-indexLen], k[len(k)-indexLen:]

@@ -28,7 +28,7 @@ func decodeSegment(buf []byte, want partition.Stamp) ([]byte, error) {
 		return nil, err
 	}
 	if stamp := partition.Stamp(binary.BigEndian.Uint64(buf[stampOffset:])); stamp != want {
-		return nil, fmt.Errorf("%w: a segment of version %d in the value of version %d", ErrCorrupt, stamp, want)
+		return nil, fmt.Errorf("%w: found a segment of version %d in the value of version %d", ErrCorrupt, stamp, want)
 	}
 	return buf[segmentHeaderLen:], nil
 }
@@ -148,7 +148,7 @@ func (r reader) appendSegment(value []byte, s Slot, key []byte, index int, stamp
 
 	segment, err := decodeSegment(buf, stamp)
 	if err == nil && (len(segment) == 0 || len(value)+len(segment) > cap(value)) {
-		err = fmt.Errorf("%w: segment %d of its value has %d bytes", ErrCorrupt, index, len(segment))
+		err = fmt.Errorf("%w: segment %d of its value has the wrong length (%d bytes)", ErrCorrupt, index, len(segment))
 	}
 	return append(value, segment...), err
 }

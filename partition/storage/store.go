@@ -103,7 +103,7 @@ func Open(o Options) (*Store, error) {
 		if s.engine != nil {
 			s.engine.close() // any error here repeats err or is caused by it
 		}
-		return nil, fmt.Errorf("open store in %s: %w", s.failure.location, err)
+		return nil, fmt.Errorf("cannot open store in %s: %w", s.failure.location, err)
 	}
 	return s, nil
 }
@@ -246,7 +246,7 @@ func (s *Store) Reclaim(ctx context.Context, lowSpace bool) error {
 		return err
 	}
 	if err := s.engine.reclaim(ctx, lowSpace); err != nil {
-		return fmt.Errorf("reclaim space in %s: %w", s.failure.location, err)
+		return fmt.Errorf("cannot reclaim space in %s: %w", s.failure.location, err)
 	}
 	return nil
 }
@@ -259,7 +259,7 @@ func (s *Store) Close() error {
 		return err
 	}
 	if closeErr != nil {
-		return fmt.Errorf("close store in %s: %w", s.failure.location, closeErr)
+		return fmt.Errorf("cannot close store in %s: %w", s.failure.location, closeErr)
 	}
 	return nil
 }

@@ -178,14 +178,14 @@ func (c *tableCheck) narrowSlots(e *extent) error {
 		e.slots.First = slotOf(kv.K.UserKey)
 	}
 	if !errors.Is(it.Error(), errKnownBad) {
-		return fmt.Errorf("read forward to the corrupt block: %w", it.Error())
+		return fmt.Errorf("cannot read forward to the corrupt block: %w", it.Error())
 	}
 
 	for kv := it.Last(); kv != nil; kv = it.Prev() {
 		e.slots.Last = slotOf(kv.K.UserKey)
 	}
 	if !errors.Is(it.Error(), errKnownBad) {
-		return fmt.Errorf("read backward to the corrupt block: %w", it.Error())
+		return fmt.Errorf("cannot read backward to the corrupt block: %w", it.Error())
 	}
 	return nil
 }

@@ -81,7 +81,7 @@ func (v *View) PrefetchValues(s Slot, first, last []byte, maxBytes int) {
 
 func (v *View) Close() error {
 	if err := v.closer.Close(); err != nil {
-		return fmt.Errorf("close view: %w", err)
+		return fmt.Errorf("cannot close view: %w", err)
 	}
 	return nil
 }

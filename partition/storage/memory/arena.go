@@ -137,7 +137,7 @@ func (a *Arena) put(key []byte, val [][]byte, version uint64) (ref, error) {
 	n := headerLen + len(key) + size
 	r, b, err := a.alloc(n)
 	if err != nil {
-		return 0, fmt.Errorf("allocate %d bytes of memory for a record: %w", n, err)
+		return 0, fmt.Errorf("cannot allocate %d bytes of memory for a record: %w", n, err)
 	}
 
 	binary.LittleEndian.PutUint64(b, version<<keyLenBits|uint64(len(key)))
