@@ -51,6 +51,7 @@ class Queue {
 		this.#held.set(request, held)
 
 		let timer
+		let waited = 0 // seconds until it was sent
 		try {
 			for (const name of namesOf(request)) {
 				const ofKey = this.#ofKey(name)
@@ -63,10 +64,12 @@ class Queue {
 			if (!this.#all.tryAcquire() && !(await this.#all.wait(until, signal, writes))) throw timedOutInQueue(request)
 			held.add(this.#all)
 
+			waited = now() - begun
 			timer = after(stalledAfter, () => held.delete(this.#active) && this.#active.release())
 			return await send()
 		} finally {
 			clearTimeout(timer)
+			if (signal?.aborted || now() >= until) held.forEach(semaphore => semaphore.noteTimeout(waited))
 			this.release(request)
 		}
 	}
@@ -180,6 +183,15 @@ class Semaphore {
 		})
 	}
 
+	/**
+	 * Notes that a holder has run out of time. In a backlog, each timeout frees a place just before the next call's deadline, so
+	 * every call can fail without any of them timing out in the queue.
+	 * @param {number} waited seconds for which the holder was queued
+	 */
+	noteTimeout(waited) {
+		this.#waiters?.noteTimeout(waited)
+	}
+
 	release() {
 		const admit = this.#waiters?.take()
 		if (admit) return admit()
@@ -195,7 +207,7 @@ class Semaphore {
  */
 
 /**
- * A queue that is first in, first out until calls time out in it. Then it serves the newest call first, because in an overload
+ * A queue that is first in, first out until its calls time out. Then it serves the newest call first, because in an overload
  * every call would otherwise be sent just before its deadline, and none would succeed. There are two exceptions:
  *
  * - A call with a long deadline must not starve. A signal does not reveal its deadline, so the oldest call goes first once it has
@@ -252,12 +264,15 @@ class Waiters {
 		const waiter = this.#all.get(value)
 		if (!waiter) return false
 		this.#remove(waiter)
+		this.noteTimeout(now() - waiter.since)
+		return true
+	}
 
+	/** @param {number} waited seconds that a call spent in the queue before it gave up, there or after its turn came */
+	noteTimeout(waited) {
 		const at = now()
-		const waited = at - waiter.since
 		if (waited >= this.#timeout.after || at > this.#timeout.at + overloadMemory) this.#timeout = { after: waited, at }
 		this.#overloadedUntil = at + overloadMemory
-		return true
 	}
 
 	/**

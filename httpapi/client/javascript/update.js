@@ -128,15 +128,19 @@ class RetryTurns {
 	 * @param {AbortSignal} [signal]
 	 */
 	async take(key, until, signal) {
+		const begun = now()
 		const turn = this.#ofKeys.get(key) ?? new Semaphore(1, () => this.#ofKeys.delete(key))
 		this.#ofKeys.set(key, turn)
 		if (!turn.tryAcquire() && !(await turn.wait(until, signal))) return undefined
 
+		const waited = now() - begun
 		let hasEnded = false
 		const end = () => {
-			clearTimeout(timer)
-			if (!hasEnded) turn.release()
+			if (hasEnded) return
 			hasEnded = true
+			clearTimeout(timer)
+			if (signal?.aborted || now() >= until) turn.noteTimeout(waited)
+			turn.release()
 		}
 		const timer = after(longestTurn, end)
 		return end

@@ -178,3 +178,42 @@ for (const [written, retries] of Object.entries({ hot: [1, 2, 2, 3], other: [10,
 		assert.deepEqual(counts, retries)
 	})
 }
+
+const getIn = (queue, path, signal, send) => queue.run({ method: "GET", path, signal }, 1, send)
+const retryIn = (turns, signal, send) => turns.take("hot", 1, signal).then(endTurn => send().finally(endTurn))
+
+for (const [calls, { Limiter, slots, run }] of Object.entries({
+	"reads of one key": { Limiter: Queue, slots: 192, run: (queue, _, ...rest) => getIn(queue, "/db/hot", ...rest) },
+	"reads of many keys": { Limiter: Queue, slots: 256, run: (queue, name, ...rest) => getIn(queue, `/db/${name}`, ...rest) },
+	"updates": { Limiter: RetryTurns, slots: 1, run: (turns, _, ...rest) => retryIn(turns, ...rest) },
+})) {
+	for (const [ending, expected] of Object.entries({ "is aborted": "newest", "times out": "newest", "succeeds": "oldest" })) {
+		test(`sends the ${expected} of the waiting ${calls} if a call ${ending} after it left the queue`, async t => {
+			const fireUpTo = fakeTimers(t)
+			let ms = 0
+			Object.defineProperty(performance, "now", { value: () => ms, configurable: true })
+			t.after(() => delete performance.now)
+
+			const limiter = new Limiter()
+			const controller = new AbortController()
+			const sent = []
+			const start = (name, signal) => void run(limiter, name, signal, () => new Promise(end => sent.push({ name, end })))
+			for (let i = 0; i < slots; i++) start(i)
+			start("late", controller.signal)
+			await fireUpTo(0)
+
+			ms = 900
+			start("oldest")
+			start("newest")
+			sent[0].end()
+			await fireUpTo(0)
+
+			if (ending === "is aborted") controller.abort()
+			if (ending === "times out") ms = 1000
+			sent[slots].end()
+			await fireUpTo(0)
+
+			assert.deepEqual(sent.slice(slots).map(({ name }) => name), ["late", expected])
+		})
+	}
+}
