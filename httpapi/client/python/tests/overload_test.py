@@ -351,6 +351,15 @@ class PoolTest(unittest.TestCase):
         self.assertLess(len(nodes.dials), 15)
 
     @simulated
+    async def test_cancellation_stops_a_large_upload(self, nodes: Nodes, table: dht.AsyncTable) -> None:
+        start(table.get("stuck"))
+
+        with mock.patch.object(Transport, "write"):
+            await successes([start(table.put("k", bytes(1 << 20)), deadline=0.1)])
+
+        self.assertEqual((nodes.dials, nodes.open), (["a"], 1))
+
+    @simulated
     async def test_cancelled_waiter_returns_the_connection_it_was_handed(
             self, nodes: Nodes, table: dht.AsyncTable) -> None:
         async def get_and_cancel() -> None:
