@@ -31,8 +31,8 @@ export class Table {
 	/**
 	 * Each node is host:port, https://host:port or a URL. Without any, it is the server that a page came from,
 	 * and elsewhere DHT_ADDR, or else localhost:9876. DHT_TOKEN is used if you give no token. If a private CA
-	 * signs the nodes' certificates, start Node with NODE_EXTRA_CA_CERTS=ca.pem. With DHT_CA, host:port stands
-	 * for https://host:port.
+	 * signs the nodes' certificates, set DHT_CA=ca.pem. That is enough for "pipelinedht/node", but the plain import also
+	 * needs NODE_EXTRA_CA_CERTS=ca.pem when Node starts. With DHT_CA, host:port stands for https://host:port.
 	 *
 	 * retryAllWrites gives an idempotency key to puts, deletes and renewals without a condition, too. The cluster stores a
 	 * receipt for each for some minutes, so they cost more.

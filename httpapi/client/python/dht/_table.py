@@ -172,7 +172,8 @@ class Table:
         the lock expires after ttl.
 
         Losing the lock does not interrupt the block. Check lock.held before each step, and fence writes with
-        Op("check", key, version=lock.token) in a transaction.
+        Op("check", key, version=lock.token) in a transaction. If the lock was lost, leaving the block raises
+        LockLost, unless the block itself has raised an exception.
         """
         return Lock(self, key, ttl, wait)
 
@@ -216,8 +217,9 @@ class Table:
         operations may fail while others do not. Operations of one key take effect in their order. A ttl is
         rounded up to whole seconds.
 
-        Errors of operations are returned, not raised, so check every result. Do not repeat a whole batch
-        that writes, because some of it may have taken effect. For safe retries, use atomic.
+        Errors of operations are returned, not raised, so check every result. The call itself can also raise
+        Unknown, and then any of its writes may take effect. Do not repeat a whole batch that writes, because
+        some of it may have taken effect. For safe retries, use atomic.
         """
         return _run(self._core.batch(operations))
 
