@@ -99,7 +99,7 @@ func (w *diskWatchdog) err() error {
 	case w.writeTime >= HungDiskTimeout:
 		what = "a write to the store"
 	case w.raftStall() >= HungDiskTimeout:
-		what = "a write to Raft's file"
+		what = "a write to the Raft log (raft.db)"
 	default:
 		return nil
 	}

@@ -183,7 +183,7 @@ func TestNodeExitsWhenRaftFileHangs(t *testing.T) {
 
 		c.tasks.Go(func() { raft.CloseStamp(c.ctx, raft.Map().Stamp+1) })
 
-		c.expectFailure(w.slowNode, 11*time.Second, "Raft's file", "the disk hangs")
+		c.expectFailure(w.slowNode, 11*time.Second, "the Raft log (raft.db)", "the disk hangs")
 	})
 }
 
