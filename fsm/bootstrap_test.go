@@ -49,7 +49,7 @@ func TestBootstrapReportsEveryInvalidSetting(t *testing.T) {
 	if !errors.Is(err, ErrInvalid) {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"-1 partitions", "9 replicas", "hash"} {
+	for _, want := range []string{"partition count is -1", "replica count is 9", "hash"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("nothing about %q in: %v", want, err)
 		}

@@ -27,7 +27,7 @@ func (r *Raft) checkReachable() {
 		// Choose an unreachable voter, because a reachable voter is cut off together with this node.
 		for _, id := range r.successors() {
 			if slices.Contains(unreachable, id) && r.raft.HandOver(serverID(id)) {
-				r.log.Warn("this Raft leader can reach most voters only over its Raft connections, so it is handing the leadership over",
+				r.log.Warn("this Raft leader can reach a quorum only over its Raft connections, so it is handing the leadership over",
 					"to", id)
 				break
 			}

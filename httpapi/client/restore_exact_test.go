@@ -191,7 +191,7 @@ func TestExactRestoreDeletesOnlyWhatTheBackupCovered(t *testing.T) {
 		"a node that had left":         {header: `"left":true,"cluster":"other",`, left: all, err: "had left"},
 		"into that node":               {header: `"left":true,"cluster":"c",`, left: "b1"},
 		"a proxy that drops the query": {prefix: "b", ignoresPrefix: true, left: all, err: "out of order or lacks the prefix"},
-		"keys out of order":            {second: "a", left: all, err: "out of order"},
+		"keys out of order":            {second: "a", left: all, err: `its key "a" is out of order`},
 	} {
 		simulated(t, func(t *testing.T) {
 			f := newFakeStore(keyLine("a"), keyLine("b1"), keyLine("b2"), keyLine("bb"), keyLine("c"))

@@ -44,7 +44,7 @@ func TestBackupAndRestoreOfPrefixWithScopedToken(t *testing.T) {
 
 	says(runWith("", "restore", "--check", file), cli.ExitOK, `a complete backup of the keys with the prefix "users/" in cluster`)
 	says(runWith("", "restore", "--check", file, "--output", "json"), cli.ExitOK, `"users/"`)
-	says(runWith("all", "restore", file, "--prefix", "z"), cli.ExitError, `has only the keys with the prefix "users/", so it cannot be used for an exact restore of the prefix "z"`)
+	says(runWith("all", "restore", file, "--prefix", "z"), cli.ExitError, `has only the keys with the prefix "users/", so it has no keys with the prefix "z"`)
 	says(runWith("all", "restore", file, "--prefix", "users/*"), cli.ExitOK, "by prefix, run: dht restore FILE --prefix users/\n")
 
 	runWith("all", "del", "users/1").Expect(t, "del", cli.ExitOK, "")

@@ -156,9 +156,9 @@ func (r *restore) warnIfLeft(b *client.OpenedBackup) {
 // newer restore point next time.
 func (r *restore) rerunAdvice() string {
 	if r.point == "" {
-		return "run this again to restore the remaining keys"
+		return "run this again to finish the restore"
 	}
-	return "run this again with --at " + r.point + " to restore the remaining keys"
+	return "run this again with --at " + r.point + " to finish the restore"
 }
 
 // newCounter returns a counter for one pass over the keys of the backup.

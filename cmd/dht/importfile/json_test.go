@@ -45,7 +45,7 @@ func TestJSONFileParsing(t *testing.T) {
 		"no comma":           {"[{\"id\":1}\n{\"id\":2}]", byID, "refused: line 2: …expected ','"},
 		"NaN":                {"[\n{\"id\":NaN}]", byID, `refused: line 2: invalid JSON at "NaN}"…`},
 		"text after a map":   {"{\"a\":1}\nx", Options{Format: Map}, "refused: line 2: …expected the end of the file"},
-		"a comment":          {"// saved today\n{\"a\":1}", Options{}, "refused: …if the file is JSON, remove its comments…"},
+		"a comment":          {"// saved today\n{\"a\":1}", Options{}, "refused: …If the file is JSON, remove its comments…"},
 		"not UTF-8":          {"{\"a\":\"\xe9\"}", Options{}, "refused: line 1: …--encoding…"},
 		"half a character":   {`[{"id":"\udce4"}]`, byID, "failed: line 1: …unpaired surrogate…"},
 

@@ -55,8 +55,7 @@ func (v *verification) checkListing(ctx context.Context, node verifiedNode) {
 			return
 		}
 		if r.Key <= previous || !strings.HasPrefix(r.Key, v.prefix) {
-			malformed = fmt.Errorf("a listing of %s through %s returned a key that is out of order or outside the prefix: %q after %q",
-				v.prefix, node.name, cli.Truncate(r.Key), cli.Truncate(previous))
+			malformed = fmt.Errorf("a listing of %s through %s has %q after %q", v.prefix, node.name, cli.Truncate(r.Key), cli.Truncate(previous))
 		}
 		previous = r.Key
 		listed[r.Key] = lincheck.Output{Found: true, Value: string(r.Value), Tag: versionTag(r.Version)}

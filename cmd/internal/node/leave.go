@@ -123,7 +123,7 @@ func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, e
 	if isRemoved(mbr) {
 		replicas, err := store.Replicas(mbr.Record.Generation)
 		if err != nil {
-			return nil, fmt.Errorf("cannot list the replicas: %w", err)
+			return nil, err
 		}
 		for _, c := range replicas {
 			keep = append(keep, c.Partition)
@@ -267,7 +267,7 @@ func (n *Node) keepReplicas(mbr *member.Member) (datadir.State, error) {
 
 	replicas, err := n.store.Replicas(old.Generation)
 	if err != nil {
-		return datadir.State{}, fmt.Errorf("cannot list the replicas to keep: %w", err)
+		return datadir.State{}, err
 	}
 	settings, err := latestSettings(n.store, old, m)
 	if err != nil {

@@ -65,8 +65,8 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 	var lc net.ListenConfig
 	ln, err := lc.Listen(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(cfg.Port)))
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("port %d is in use by another process. To run another node on this machine, "+
-			"give another name and port (and --data-dir, if any): --name peer2 --port %d --join localhost:%d. Or stop that process (%w)",
+		return fmt.Errorf("port %d is in use. To run another node on this machine, "+
+			"give another name and port (and --data-dir, if any): --name peer2 --port %d --join localhost:%d. Or stop whatever uses the port (%w)",
 			cfg.Port, cfg.Port+1, cfg.Port, err)
 	}
 	if err != nil {

@@ -260,7 +260,7 @@ func (n *Node) openStore() (err error) {
 	o.Dir = datadir.StoreDir(n.cfg.DataDir)
 	n.store, err = storage.Open(o)
 	if err != nil {
-		return fmt.Errorf("cannot open the store: %w", err)
+		return err
 	}
 	n.state = datadir.NewStateStore(n.store, n.fail)
 

@@ -64,7 +64,7 @@ func planRecovery(store *storage.Store, mbr *member.Member) (*recoveryPlan, erro
 
 	replicas, err := store.Replicas(mbr.Record.Generation)
 	if err != nil {
-		return nil, fmt.Errorf("cannot list the replicas: %w", err)
+		return nil, err
 	}
 	removedID, _, err := store.Meta(removedKey)
 	if err != nil {

@@ -62,7 +62,7 @@ func (d *discovery) holdIfEmpty(ctx context.Context, store *storage.Store) error
 
 	replicas, err := store.Replicas(r.Generation)
 	if err != nil {
-		return fmt.Errorf("cannot list the replicas: %w", err)
+		return err
 	}
 
 	d.current.state = stateBootstrapped
