@@ -31,8 +31,8 @@ const strictProtocol = nodeProtocol + "-strict"
 
 // CommentRemedy tells an operator how to stop using a comment as the cluster's secret. The procedure works with every
 // release, and needs no restart.
-const CommentRemedy = "finish each of these steps on all nodes before the next: put the same secret below the comment, " +
-	"move the secret to the first line, and delete the comment"
+const CommentRemedy = "finish each step on all nodes before the next: put the same secret below the comment, " +
+	"move it to the first line, and delete the comment"
 
 // ErrComment rejects a peer whose secret is a comment line in this node's secret file.
 var ErrComment = refuse(http.StatusUnauthorized, "that node uses a comment in the secret file as its secret, "+
