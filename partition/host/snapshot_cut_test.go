@@ -195,6 +195,8 @@ func (c *dyingCoordinator) End(partition.OpID)                  {}
 
 func (c *dyingCoordinator) Level() partition.Level { return c.w.node(1).router.Routes().Level }
 
+func (c *dyingCoordinator) AwaitTurn([][]byte) (func(bool), error) { return func(bool) {}, nil }
+
 func (c *dyingCoordinator) Retry(_ partition.ID, _, outcome error) error { return outcome }
 
 func (c *dyingCoordinator) Begin(home partition.ID) txn.Attempt {
