@@ -13,7 +13,7 @@ import (
 const (
 	// sparseRate is the number of calls per second for each kind of call. It must leave spare CPU: calls that pile up
 	// open more connections, whose TLS handshakes then keep two cores saturated.
-	sparseRate = 2
+	sparseRate = 5
 
 	// Dense load is a call rate high enough to fill a client's queue. Two cores cannot sustain it, so it applies to one
 	// kind of call, and only for the first denseTime of an incident.

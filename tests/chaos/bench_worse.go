@@ -19,11 +19,9 @@ type measure struct {
 }
 
 var (
-	// These two floors equal two seconds of one row's calls.
-	failedCalls     = measure{"failed or unfinished", 4}
-	unknownOutcomes = measure{"unknown outcomes", 4}
-
-	megabytes = measure{"MB", 2}
+	failedCalls     = measure{"failed or unfinished", 10}
+	unknownOutcomes = measure{"unknown outcomes", 10}
+	megabytes       = measure{"MB", 2}
 
 	// meanLatency reveals stalls. Its floor is high because their length varies by a second or two.
 	meanLatency = measure{"ms, mean", 500}
