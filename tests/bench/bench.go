@@ -21,6 +21,8 @@ type bench struct {
 	out   io.Writer
 	cloud *faultinject.Cloud // adds network and disk latency to this scope's servers; nil adds none
 	core  string             // the only core on which new processes run; empty for all cores
+
+	clientRoundTrip time.Duration // latency between clients and this scope's nodes, but not among the nodes; 0 adds none
 }
 
 // runPart runs one part and prints how long it took.

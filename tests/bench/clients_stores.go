@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pipelinedht/tests/bench/app"
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 )
 
@@ -102,6 +103,9 @@ func (b *bench) startStoreOf(nodes int, name string, over link) *store {
 func (b *bench) startNodes(count int, spec harness.Spec) (nodes []*harness.Node, members []server) {
 	b.Helper()
 	spec.Start = b.starter()
+	if b.clientRoundTrip > 0 {
+		return b.startDistantNodes(count, spec)
+	}
 	if b.cloud == nil {
 		nodes = b.formCluster(count, spec)
 		return nodes, servers(nodes...)
@@ -115,6 +119,34 @@ func (b *bench) startNodes(count int, spec harness.Spec) (nodes []*harness.Node,
 
 		node := harness.NewNode(b, spec)
 		node.Launch(port)
+		node.AwaitReady()
+		nodes = append(nodes, node)
+		members = append(members, server{address: spec.Advertise, pid: node.PID()})
+	}
+
+	harness.JoinAll(b, nodes)
+	return nodes, members
+}
+
+// startDistantNodes starts a cluster whose nodes advertise proxies that add b.clientRoundTrip to the traffic of clients.
+func (b *bench) startDistantNodes(count int, spec harness.Spec) (nodes []*harness.Node, members []server) {
+	b.Helper()
+	network := faultinject.NewNetwork()
+	network.Opaque = true
+	b.Cleanup(network.Close)
+
+	for i := range count {
+		port := harness.FreePort(b)
+		spec.Name = fmt.Sprint("peer", i+1)
+		spec.Advertise = fmt.Sprint("localhost:", harness.FreePort(b))
+		proxy := network.NewProxy(spec.Name, spec.Advertise)
+		routes := faultinject.RoutesBetween([]string{faultinject.Outsiders}, []string{spec.Name})
+		network.Set(faultinject.Rule{Delay: b.clientRoundTrip / 2}, routes...)
+		b.must(proxy.Serve(fmt.Sprint("localhost:", port)))
+
+		node := harness.NewNode(b, spec)
+		node.Launch(port)
+		proxy.SetPID(node.PID())
 		node.AwaitReady()
 		nodes = append(nodes, node)
 		members = append(members, server{address: spec.Advertise, pid: node.PID()})

@@ -13,7 +13,7 @@ const maxOutstanding = 200_000
 type Schedule struct {
 	Load     Load  // Callers and Duration are ignored
 	Rates    []int // how many calls begin in each second
-	Attempts int   // per call, each with Load.Deadline; the scripts always make one
+	Attempts int   // per call, each with Load.Deadline
 }
 
 // Offer runs a schedule and returns the goodput. For each second, that is the number of calls scheduled in that second
@@ -53,6 +53,36 @@ func (a *App) Offer(schedule Schedule, goodput *[]int64) error {
 	}
 
 	calls.Wait()
+	return nil
+}
+
+// Tally counts calls by the second in which they began.
+type Tally struct{ Begun, Succeeded []int64 }
+
+// Work runs a fixed pool of workers for load.Duration, which is in whole seconds. Unlike in Run, a worker goes on after
+// a call has failed.
+func (a *App) Work(load Load, tally *Tally) error {
+	do, err := a.prepare(load)
+	if err != nil {
+		return err
+	}
+
+	seconds := load.Duration / time.Second
+	*tally = Tally{make([]int64, seconds), make([]int64, seconds)}
+	var workers sync.WaitGroup
+	start := time.Now()
+	for n := range load.Callers {
+		workers.Go(func() {
+			for second := time.Since(start) / time.Second; second < seconds; second = time.Since(start) / time.Second {
+				atomic.AddInt64(&tally.Begun[second], 1)
+				if do.within(load.Deadline, n) == nil {
+					atomic.AddInt64(&tally.Succeeded[second], 1)
+				}
+			}
+		})
+	}
+
+	workers.Wait()
 	return nil
 }
 

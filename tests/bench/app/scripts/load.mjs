@@ -1,5 +1,5 @@
-// The benchmark's application for Node: Get and Put of ../app.go, served by JSON-RPC. ../peers explains how the other
-// stores are used. The arguments are the directory of our clients, and a port.
+// The benchmark's application for Node: Get, Put and HotCounter of ../app.go, served by JSON-RPC. ../peers explains how
+// the other stores are used. The arguments are the directory of our clients, and a port.
 
 import { createRequire } from "node:module"
 import { createServer } from "node:net"
@@ -7,11 +7,12 @@ import { createInterface } from "node:readline"
 import { setTimeout as sleep } from "node:timers/promises"
 
 /** @typedef {{Store: string, Addresses: string[], Pool: number, Tuned: boolean, Language: string}} Cluster */
-/** @typedef {{Op: "Get" | "Put", Callers: number, Duration: number, Deadline: number}} Load */
+/** @typedef {{Op: "Get" | "Put" | "Hot counter", Callers: number, Duration: number, Deadline: number}} Load */
 /**
  * @typedef {{
  *     get(key: string, signal?: AbortSignal): Promise<Uint8Array | undefined>,
  *     put(key: string, value: Uint8Array, signal?: AbortSignal): Promise<unknown>,
+ *     add?(key: string, signal?: AbortSignal): Promise<unknown>,
  * }} Client
  */
 
@@ -35,6 +36,7 @@ const connectors = {
 		return {
 			get: async (key, signal) => (await table.get(key, { signal }))?.bytes,
 			put: (key, value, signal) => table.put(key, value, { signal }),
+			add: (key, signal) => table.add(key, 1, { signal }),
 		}
 	},
 
@@ -88,6 +90,7 @@ async function call(op, timeout) {
 	const signal = timeout ? AbortSignal.timeout(Math.ceil(timeout / 1e6)) : undefined
 	const [key, value] = documents[Math.floor(Math.random() * documents.length)]
 	if (op === "Put") await client.put(key, value, signal)
+	else if (op === "Hot counter") await client.add?.(documents[0][0], signal)
 	else if (!value.equals(await client.get(key, signal) ?? Buffer.of())) throw new Error(`${key} differs from what was written`)
 }
 
@@ -113,10 +116,48 @@ async function run(load) {
 }
 
 /**
- * Runs an open loop and returns each second's goodput, like Offer in ../offer.go.
- * @param {{Load: Load, Rates: number[]}} schedule
+ * Reports whether one of the attempts succeeds before `end`, like Schedule.try in ../offer.go.
+ * @param {Load} load
+ * @param {number} attempts
+ * @param {number} end in nanoseconds
  */
-async function offer({ Load: load, Rates: rates }) {
+async function succeeds(load, attempts, end) {
+	for (let left = end - nanoseconds(); attempts > 0 && left > 0; attempts--, left = end - nanoseconds()) {
+		try {
+			await call(load.Op, Math.min(left, load.Deadline))
+			return nanoseconds() <= end
+		} catch {
+			// The next attempt follows at once.
+		}
+	}
+	return false
+}
+
+/**
+ * Runs a fixed pool of workers and counts each second's calls, like Work in ../offer.go.
+ * @param {Load} load
+ */
+async function work(load) {
+	const begun = Array.from({ length: load.Duration / 1e9 }, () => 0)
+	const succeeded = [...begun]
+	const start = nanoseconds()
+
+	async function worker() {
+		for (let now = nanoseconds(); now < start + load.Duration; now = nanoseconds()) {
+			const second = Math.floor((now - start) / 1e9)
+			begun[second]++
+			if (await succeeds(load, 1, now + load.Deadline)) succeeded[second]++
+		}
+	}
+	await Promise.all(Array.from({ length: load.Callers }, worker))
+	return { Begun: begun, Succeeded: succeeded }
+}
+
+/**
+ * Runs an open loop and returns each second's goodput, like Offer in ../offer.go.
+ * @param {{Load: Load, Rates: number[], Attempts: number}} schedule
+ */
+async function offer({ Load: load, Rates: rates, Attempts: attempts }) {
 	const goodput = rates.map(() => 0)
 	const start = nanoseconds()
 	let now = start // updated only after a sleep, so that the loop yields even when it is behind
@@ -127,15 +168,13 @@ async function offer({ Load: load, Rates: rates }) {
 			const due = start + (second + n / rate) * 1e9
 			for (; now < due; now = nanoseconds()) await sleep(1)
 
-			const end = due + load.Deadline
-			const left = end - nanoseconds()
-			if (left <= 0) continue
+			const end = due + attempts * load.Deadline
+			if (end <= nanoseconds()) continue
 			open++
-			const finish = (/** @type {boolean} */ succeeded) => {
+			void succeeds(load, attempts, end).then(succeeded => {
 				open--
-				if (succeeded && nanoseconds() <= end) goodput[second]++
-			}
-			call(load.Op, left).then(() => finish(true), () => finish(false))
+				if (succeeded) goodput[second]++
+			})
 		}
 	}
 
@@ -144,7 +183,7 @@ async function offer({ Load: load, Rates: rates }) {
 }
 
 /** @type {{[name: string]: (argument: any) => Promise<unknown>}} */
-const methods = { "App.Connect": connect, "App.Run": run, "App.Offer": offer }
+const methods = { "App.Connect": connect, "App.Run": run, "App.Offer": offer, "App.Work": work }
 
 /** @param {import("node:net").Socket} socket */
 async function serve(socket) {

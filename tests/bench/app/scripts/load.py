@@ -1,4 +1,4 @@
-"""The benchmark's application for Python: Get, Put and SetMany of ../app.go, served by JSON-RPC.
+"""The benchmark's application for Python: Get, Put, HotCounter and SetMany of ../app.go, served by JSON-RPC.
 
 ../peers explains how the other stores are used. A driver is imported only when its store takes part.
 """
@@ -12,7 +12,7 @@ import random
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 import dht
 
@@ -130,9 +130,8 @@ class App:
         calls: set[asyncio.Task[None]] = set()
 
         async def attempt(second: int, end: float) -> None:
-            with contextlib.suppress(asyncio.TimeoutError, dht.TableError):
-                await asyncio.wait_for(self._call(load["Op"]), end - time.monotonic())
-                goodput[second] += time.monotonic() <= end
+            if await self._succeeds(load, schedule["Attempts"], end):
+                goodput[second] += 1
 
         start = time.monotonic()
         now = start  # updated only after a sleep, so that the loop yields even when it is behind
@@ -143,7 +142,7 @@ class App:
                     await asyncio.sleep(due - time.monotonic())
                     now = time.monotonic()
 
-                end = due + load["Deadline"] / 1e9
+                end = due + schedule["Attempts"] * load["Deadline"] / 1e9
                 if now < end:
                     call = asyncio.create_task(attempt(second, end))
                     calls.add(call)
@@ -151,6 +150,29 @@ class App:
 
         await asyncio.gather(*calls)
         return goodput
+
+    async def work(self, load: dict[str, Any]) -> dict[str, list[int]]:
+        """Runs a fixed pool of workers and counts each second's calls, like Work in ../offer.go."""
+        begun = [0] * (load["Duration"] // 10**9)
+        succeeded = begun.copy()
+        start = time.monotonic()
+
+        async def worker() -> None:
+            while (second := int(time.monotonic() - start)) < len(begun):
+                begun[second] += 1
+                if await self._succeeds(load, 1, time.monotonic() + load["Deadline"] / 1e9):
+                    succeeded[second] += 1
+
+        await asyncio.gather(*(worker() for _ in range(load["Callers"])))
+        return {"Begun": begun, "Succeeded": succeeded}
+
+    async def _succeeds(self, load: dict[str, Any], attempts: int, end: float) -> bool:
+        """Reports whether one of the attempts succeeds before `end`, like Schedule.try in ../offer.go."""
+        for _ in range(attempts):
+            with contextlib.suppress(asyncio.TimeoutError, dht.TableError):
+                await asyncio.wait_for(self._call(load["Op"]), min(end - time.monotonic(), load["Deadline"] / 1e9))
+                return time.monotonic() <= end
+        return False
 
     async def _call(self, op: str) -> None:
         if op == f"Set {SET_MANY_KEYS} keys":
@@ -161,13 +183,15 @@ class App:
         key, value = random.choice(self._documents)
         if op == "Put":
             await self._client.put(key, value)
+        elif op == "Hot counter":
+            await cast(dht.AsyncTable, self._client).add(self._documents[0][0])
         elif await self._client.get(key) != value:
             raise RuntimeError(f"{key} differs from what was written")
 
 
 async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     app = App()
-    methods = {"App.Connect": app.connect, "App.Run": app.run, "App.Offer": app.offer}
+    methods = {"App.Connect": app.connect, "App.Run": app.run, "App.Offer": app.offer, "App.Work": app.work}
     async for line in reader:
         request = json.loads(line)
         response = {"id": request["id"]}
