@@ -34,7 +34,10 @@ export class ConditionFailed extends TableError {
 	ttl
 }
 
-/** A condition or bound in a transaction did not hold. Nothing took effect. */
+/**
+ * A condition or bound in a transaction did not hold. Nothing took effect. line, key and version describe the first operation
+ * that failed.
+ */
 export class CheckFailed extends ConditionFailed {
 	/** The position of the operation, from 1. */
 	line = 0
@@ -44,6 +47,11 @@ export class CheckFailed extends ConditionFailed {
 	 * @type {number | undefined}
 	 */
 	version
+	/**
+	 * Every failed operation that the node reported, in order and including the first.
+	 * @type {{line: number, key: string, version: number | undefined, code: string, ttl: number | undefined}[]}
+	 */
+	conflicts = []
 }
 
 // A minifier renames classes, and errors take their names from them.

@@ -1,16 +1,18 @@
 // Locks: taking one, renewing it while it is held, and releasing it.
 
-import { conditionOf, environment, ifMatchOf } from "./arguments.js"
+import { bytesOf, conditionOf, environment, ifMatchOf, latin1Of } from "./arguments.js"
 import { ConditionFailed, LockLost, TableError, Unknown } from "./errors.js"
 import { newIdempotencyKey } from "./nodes.js"
 import { hasIdempotency } from "./request.js"
 import { after, asUnknownIfAborted, now, pauseSince, secondsUntil, sleep, stopwatch, throwIfAborted } from "./waiting.js"
 
 /** @import { Nodes } from "./nodes.js" */
+/** @import { LockHolder, Record } from "./records.js" */
 /** @import { Request } from "./request.js" */
 /** @import { Table } from "./table.js" */
 
 const cleanupTimeout = 5 // most seconds for each step of giving up a lock
+const valueMark = "\nvalue=" // in a lock's key, separates the holder's unique name from its value
 
 /** @type {WeakMap<Table, Acquisition>} */
 const acquisitions = new WeakMap() // by a lock's own table; this keeps them out of the exported constructor of Lock.
@@ -27,6 +29,7 @@ export class Lock {
 	#acquisition
 	#key
 	#ttl
+	#value
 	#age = () => Infinity // seconds since the last successful request was sent
 	#left = new AbortController() // The task has ended.
 	#lost = new AbortController()
@@ -37,12 +40,14 @@ export class Lock {
 	 * @param {Table} table
 	 * @param {string} key
 	 * @param {number} ttl
+	 * @param {Uint8Array} [value]
 	 */
-	constructor(table, key, ttl) {
+	constructor(table, key, ttl, value = undefined) {
 		this.#table = table
 		this.#acquisition = acquisitions.get(table)
 		this.#key = key
 		this.#ttl = ttl
+		this.#value = new Uint8Array(value ?? []) // The caller may reuse its buffer.
 	}
 
 	/** Whether it is certain that no other client has the lock. */
@@ -105,9 +110,10 @@ export class Lock {
 		const age = stopwatch()
 		const wait = secondsUntil(until)
 		const isRepeat = this.#acquisition?.isInDoubt
+		const stored = this.#value.length > 0 ? new Uint8Array([...bytesOf(owner + valueMark), ...this.#value]) : owner
 
 		try {
-			this.token = await this.#table.put(this.#key, owner, { ttl: this.#ttl, absent: true, wait, signal })
+			this.token = await this.#table.put(this.#key, stored, { ttl: this.#ttl, absent: true, wait, signal })
 			if (!this.token) throw new Unknown(`${this.#key}: a proxy removes the ETag, which a lock needs as its token`)
 			// The lock was granted at some time since the first request, so it may have expired.
 			if (age() < this.#ttl / 4 && !isRepeat) this.#hold(age)
@@ -138,7 +144,7 @@ export class Lock {
 	async #find(owner, signal) {
 		try {
 			const found = await this.#table.get(this.#key, { signal })
-			return found?.text === owner ? found : null
+			return found?.text.split(valueMark, 1)[0] === owner ? found : null
 		} catch (error) {
 			if (error instanceof TableError && error.status === 403) return null // The token may only write.
 			throw error
@@ -203,6 +209,20 @@ export class Lock {
 			await this.#renew(this.#ttl - this.#age(), this.#left.signal).catch(() => {}) // There may be time to retry.
 		}
 	}
+}
+
+/**
+ * Parses the record of a lock's key. Any record means that the lock is held, whoever wrote it.
+ * @param {Record | null} record
+ * @returns {LockHolder | null}
+ */
+function holderOf(record) {
+	if (!record) return null
+	if (!record.version) throw new TableError(`${record.key}: a proxy removes the ETag, which a lock needs as its token`)
+
+	const mark = latin1Of(record.bytes).indexOf(valueMark)
+	const bytes = mark < 0 ? new Uint8Array() : record.bytes.subarray(mark + valueMark.length)
+	return { bytes, text: new TextDecoder().decode(bytes), token: record.version }
 }
 
 /** The write that takes a lock. It keeps its idempotency key until it has a definite answer. */
@@ -275,4 +295,4 @@ class Acquisition {
 	}
 }
 
-export { Acquisition, acquisitions }
+export { Acquisition, acquisitions, holderOf }

@@ -79,6 +79,14 @@ export class Record {
  * @property {string} id of "synced": where a later watch can resume
  */
 
+/**
+ * The current holder of a lock.
+ * @typedef {object} LockHolder
+ * @property {Uint8Array} bytes the holder's value; empty if it gave none
+ * @property {string} text the value as text
+ * @property {number} token the holder's fencing token
+ */
+
 /** @typedef {Record | number | bigint | boolean | null | TableError} Result */
 
 /**

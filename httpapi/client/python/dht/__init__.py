@@ -48,7 +48,7 @@ from ._errors import CheckFailed, ConditionFailed, LockLost, TableError, Unknown
 from ._lock import AsyncLock, Lock
 from ._network import _AsyncNetwork, _BlockingNetwork
 from ._nodes import _Nodes
-from ._records import Add, Changes, Counter, Event, Op, Record, Records, Result
+from ._records import Add, Changes, Counter, Event, LockHolder, Op, Record, Records, Result
 from ._request import _Answer, _Level, _Request
 from ._table import AsyncTable, Table, _BlockingTable
 from ._waiting import _Stopwatch
@@ -56,11 +56,11 @@ from ._waiting import _Stopwatch
 # Nodes serve these modules joined into one file (httpapi/clientfiles.go), so no two may define the same name.
 __all__ = [
     "Add", "AsyncLock", "AsyncTable", "Changes", "CheckFailed", "ConditionFailed", "Counter", "Event", "Lock",
-    "LockLost", "Op", "Record", "Records", "Result", "Table", "TableError", "Unknown",
+    "LockHolder", "LockLost", "Op", "Record", "Records", "Result", "Table", "TableError", "Unknown",
 ]
 
 # A pickle names each class with its module. As dht.NAME, the single file and earlier releases find it too.
-for _class in (Add, AsyncLock, AsyncTable, CheckFailed, ConditionFailed, Counter, Event, Lock, LockLost, Op,
-               Record, Table, TableError, Unknown, _Answer, _AsyncNetwork, _Balancer, _BlockingNetwork,
-               _BlockingTable, _Level, _Nodes, _Request, _Stopwatch):
+for _class in (Add, AsyncLock, AsyncTable, CheckFailed, ConditionFailed, Counter, Event, Lock, LockHolder,
+               LockLost, Op, Record, Table, TableError, Unknown, _Answer, _AsyncNetwork, _Balancer,
+               _BlockingNetwork, _BlockingTable, _Level, _Nodes, _Request, _Stopwatch):
     _class.__module__ = __name__

@@ -2,6 +2,7 @@
 
 import inspect
 import traceback
+from collections.abc import Sequence
 from typing import Optional
 
 
@@ -33,11 +34,16 @@ class ConditionFailed(TableError):
 
 
 class CheckFailed(ConditionFailed):
-    """A condition or bound in a transaction did not hold. Nothing took effect."""
+    """A condition or bound in a transaction did not hold. Nothing took effect.
+
+    line, key and version describe the first operation that failed. conflicts has these fields, code and ttl
+    for every failed operation that the node reported, in order and including the first.
+    """
 
     line = 0  # the position of the operation, from 1
     key = ""
     version: Optional[int] = None  # that the key has; None if it has no value
+    conflicts: Sequence["CheckFailed"] = ()
 
 
 class LockLost(Exception):

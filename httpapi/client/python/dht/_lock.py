@@ -14,10 +14,10 @@ from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Optional, Union
 
-from ._arguments import _deadline, _if_match, _lock_ttl
+from ._arguments import _bytes, _deadline, _if_match, _lock_ttl
 from ._errors import ConditionFailed, LockLost, TableError, Unknown
 from ._nodes import _Nodes, _new_idempotency_key
-from ._records import _Time, _Value, Record
+from ._records import _Time, _Value, LockHolder, Record
 from ._request import _Answer, _Request
 from ._waiting import _Stopwatch, _awaited, _run, _seconds_until, _within
 
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from ._table import AsyncTable, Table
 
 _CLEANUP_TIMEOUT = 5  # most seconds for each step of giving up a lock
+_VALUE_MARK = b"\nvalue="  # in a lock's key, separates the holder's unique name from its value
 
 
 class Lock:
@@ -37,12 +38,14 @@ class Lock:
     with what you do under the lock, and let the receiver refuse a token lower than one that it has seen.
     """
 
-    def __init__(self, table: Table, key: str, ttl: _Time, wait: Optional[_Time]) -> None:
+    def __init__(self, table: Table, key: str, ttl: _Time, wait: Optional[_Time],
+                 value: _Value = b"") -> None:
         self.token = 0
         self._table = table
         self._key = key
         self._ttl = ttl
         self._wait = wait
+        self._value = _bytes(value)
         self._lease: Optional[_Lease] = None
         self._left = threading.Event()  # the block has ended
         self._mutexes: dict[int, threading.Lock] = {}  # by process, since a fork copies a locked one
@@ -53,7 +56,7 @@ class Lock:
         return self._lease is not None and self._lease.end_unless_held()
 
     def __enter__(self) -> Lock:
-        lease = _Lease(self._table, self._key, self._ttl, self._wait)
+        lease = _Lease(self._table, self._key, self._ttl, self._wait, self._value)
         mutex = self._mutexes.setdefault(os.getpid(), threading.Lock())
         if not mutex.acquire(timeout=min(lease.wait_left(), threading.TIMEOUT_MAX)):
             raise lease.in_use()
@@ -92,12 +95,14 @@ class Lock:
 class AsyncLock:
     """A Lock for an `async with` block. A task renews it, so do not block the event loop for long."""
 
-    def __init__(self, table: AsyncTable, key: str, ttl: _Time, wait: Optional[_Time]) -> None:
+    def __init__(self, table: AsyncTable, key: str, ttl: _Time, wait: Optional[_Time],
+                 value: _Value = b"") -> None:
         self.token = 0
         self._table = table
         self._key = key
         self._ttl = ttl
         self._wait = wait
+        self._value = _bytes(value)
         self._lease: Optional[_Lease] = None
         self._mutex: Optional[asyncio.Lock] = None  # Python 3.9 can create it only in the event loop.
 
@@ -107,7 +112,7 @@ class AsyncLock:
         return self._lease is not None and self._lease.end_unless_held()
 
     async def __aenter__(self) -> AsyncLock:
-        lease = _Lease(self._table, self._key, self._ttl, self._wait)
+        lease = _Lease(self._table, self._key, self._ttl, self._wait, self._value)
         mutex = self._mutex = self._mutex or asyncio.Lock()
         try:
             if mutex.locked() and lease.wait_left() < math.inf:
@@ -139,10 +144,21 @@ class AsyncLock:
             self._mutex.release()
 
 
+def _holder(record: Optional[Record]) -> Optional[LockHolder]:
+    """Parses the record of a lock's key. Any record means that the lock is held, whoever wrote it."""
+    if record is None:
+        return None
+    if not record.version:
+        raise TableError(f"{record.key}: a proxy removes the ETag, which a lock needs as its token")
+    stored = _bytes(record.value)  # A subclass's read may return text.
+    return LockHolder(stored.partition(_VALUE_MARK)[2], record.version)
+
+
 class _Lease:
     """One tenure of a lock. A late response to its renewal cannot count for the next one."""
 
-    def __init__(self, table: Union[Table, AsyncTable], key: str, ttl: _Time, wait: Optional[_Time]) -> None:
+    def __init__(self, table: Union[Table, AsyncTable], key: str, ttl: _Time, wait: Optional[_Time],
+                 value: bytes) -> None:
         self.token = 0
         self.pid = os.getpid()
         self._table = table.in_one_cluster()  # Another client may have the lock in another one.
@@ -155,7 +171,9 @@ class _Lease:
 
         # No other client writes this value. So if a response is lost, the value shows whose lock it is.
         self._nonce = os.urandom(8).hex()
-        self._owner = f"{socket.gethostname()} {self.pid} {self._nonce}"
+        self._owner = f"{socket.gethostname()} {self.pid} {self._nonce}".encode()
+        if value:
+            self._owner += _VALUE_MARK + value
         self._renewed: Optional[_Stopwatch] = None  # since the last successful request was sent
         self._ended = False
         self._is_cleaned_up = False  # abandon has succeeded
@@ -252,7 +270,9 @@ class _Lease:
         async def put(owner: _Value) -> int:
             return await _awaited(self._table.put(self._key, owner, ttl=self._ttl, absent=True, wait=wait))
 
-        forms: list[_Value] = [self._owner.encode(), self._owner]
+        forms: list[_Value] = [self._owner]
+        with contextlib.suppress(UnicodeDecodeError):
+            forms.append(self._owner.decode())
         for owner in forms:
             with contextlib.suppress(TypeError, AttributeError):
                 return await put(owner)

@@ -44,6 +44,18 @@ class Counter(NamedTuple):
     ttl: Optional[int]  # seconds until it expires; None: no expiry, or a feature level below 5
 
 
+class LockHolder(NamedTuple):
+    """The current holder of a lock."""
+
+    value: bytes  # empty if the holder gave none
+    token: int  # the holder's fencing token
+
+    @property
+    def text(self) -> str:
+        """The value, decoded as UTF-8."""
+        return self.value.decode()
+
+
 class Op(NamedTuple):
     """An operation for Table.batch or Table.atomic. The fields are the arguments of put, delete and read."""
 

@@ -21,10 +21,11 @@ from ._arguments import (_Operation, _checked, _checked_put, _deadline, _header,
 from ._batch import _Batch
 from ._errors import ConditionFailed, TableError, Unknown
 from ._lines import _NDJSON, _key_or_prefix, _line, _record, _result
-from ._lock import AsyncLock, Lock, _Acquisition
+from ._lock import AsyncLock, Lock, _Acquisition, _holder
 from ._network import _AsyncNetwork, _BlockingNetwork, _Network
 from ._nodes import _Nodes, _new_idempotency_key
-from ._records import _Time, _Value, _Version, Add, Changes, Counter, Event, Op, Record, Records, Result
+from ._records import (_Time, _Value, _Version, Add, Changes, Counter, Event, LockHolder, Op, Record, Records,
+                       Result)
 from ._request import _ATOMIC, _NEEDS_UPGRADE, _Request, _lines_request
 from ._update import _Update
 from ._waiting import _T, _run, _seconds_until
@@ -165,17 +166,25 @@ class Table:
         table._core = self._core.in_one_cluster()
         return table
 
-    def lock(self, key: str, *, ttl: _Time = 30, wait: Optional[_Time] = None) -> Lock:
+    def lock(self, key: str, *, ttl: _Time = 30, wait: Optional[_Time] = None, value: _Value = b"") -> Lock:
         """Returns a lock for a `with` block, which begins when this client has the lock.
 
         If that takes longer than `wait`, you get ConditionFailed. None means for ever. If this process dies,
-        the lock expires after ttl.
+        the lock expires after ttl. While the lock is held, lock_holder returns value, such as a leader's
+        address. Keep the value well below 64 KiB. Do not write to the key, because that ends the lock.
 
         Losing the lock does not interrupt the block. Check lock.held before each step, and fence writes with
         Op("check", key, version=lock.token) in a transaction. If the lock was lost, leaving the block raises
         LockLost, unless the block itself has raised an exception.
         """
-        return Lock(self, key, ttl, wait)
+        return Lock(self, key, ttl, wait, value)
+
+    def lock_holder(self, key: str) -> Optional[LockHolder]:
+        """Returns the value and the fencing token of a lock's current holder, or None if the lock is free.
+
+        A holder that has died is returned until its lock expires.
+        """
+        return _holder(self.read(key))
 
     def _begin_acquisition(self) -> _Acquisition:
         return self._core._begin_acquisition()
@@ -185,24 +194,25 @@ class Table:
 
     # Many keys
 
-    def keys(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
-             delimiter: str = "", limit: Optional[int] = None) -> Iterator[str]:
+    def keys(self, prefix: str = "", *, start: str = "", after: str = "", before: str = "",
+             reverse: bool = False, delimiter: str = "", limit: Optional[int] = None) -> Iterator[str]:
         """Yields the keys that begin with prefix, in the order of their bytes.
 
-        `after` and `before` are the exclusive lower and upper bounds, also in reverse. For pages, give a
-        limit, and the last key of one page as `after` for the next, or in reverse as `before`. Keys with the
-        delimiter behind the prefix come as one text that ends with it, as directories do.
+        The bounds are whole keys, and mean the same in reverse: start <= key, after < key, and key < before.
+        An empty bound is ignored. For pages, give a limit, and the last key of one page as `after` for the
+        next, or in reverse as `before`. Keys with the delimiter behind the prefix come as one text that ends
+        with it, as directories do.
         """
         listing = _Listing(self._core._nodes, limit, reverse,
-                           prefix=prefix, after=after, before=before, delimiter=delimiter)
+                           prefix=prefix, start=start, after=after, before=before, delimiter=delimiter)
         while listing.has_more():
             yield from map(_key_or_prefix, _run(listing.next_page()))
 
-    def records(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
-                limit: Optional[int] = None) -> Iterator[Record]:
+    def records(self, prefix: str = "", *, start: str = "", after: str = "", before: str = "",
+                reverse: bool = False, limit: Optional[int] = None) -> Iterator[Record]:
         """Yields the same keys together with what they hold."""
         listing = _Listing(self._core._nodes, limit, reverse,
-                           prefix=prefix, after=after, before=before, values="true")
+                           prefix=prefix, start=start, after=after, before=before, values="true")
         while listing.has_more():
             yield from map(_record, _run(listing.next_page()))
 
@@ -228,7 +238,7 @@ class Table:
         """Runs up to 128 operations on distinct keys as a transaction: all take effect, or none.
 
         It returns their results as batch does, and True for a check. If a condition or bound does not hold,
-        you get CheckFailed.
+        you get CheckFailed, whose `conflicts` lists the operations that failed.
 
         If you retry, create one idempotency_key before the first attempt. Otherwise a retry after Unknown or
         after your own deadline can apply the transaction twice.
@@ -479,12 +489,17 @@ class AsyncTable:
         table._nodes = self._nodes.in_one_cluster()
         return table
 
-    def lock(self, key: str, *, ttl: _Time = 30, wait: Optional[_Time] = None) -> AsyncLock:
+    def lock(self, key: str, *, ttl: _Time = 30, wait: Optional[_Time] = None,
+             value: _Value = b"") -> AsyncLock:
         """Returns a lock for an `async with` block. See Table.lock.
 
         Limit the wait with `wait`. A deadline around the block would also cancel the work inside it.
         """
-        return AsyncLock(self, key, ttl, wait)
+        return AsyncLock(self, key, ttl, wait, value)
+
+    async def lock_holder(self, key: str) -> Optional[LockHolder]:
+        """See Table.lock_holder."""
+        return _holder(await self.read(key))
 
     def _begin_acquisition(self) -> _Acquisition:
         """Makes this table a lock's own."""
@@ -501,20 +516,21 @@ class AsyncTable:
 
     # Many keys
 
-    async def keys(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
-                   delimiter: str = "", limit: Optional[int] = None) -> AsyncGenerator[str, None]:
+    async def keys(self, prefix: str = "", *, start: str = "", after: str = "", before: str = "",
+                   reverse: bool = False, delimiter: str = "",
+                   limit: Optional[int] = None) -> AsyncGenerator[str, None]:
         """See Table.keys."""
         listing = _Listing(self._nodes, limit, reverse,
-                           prefix=prefix, after=after, before=before, delimiter=delimiter)
+                           prefix=prefix, start=start, after=after, before=before, delimiter=delimiter)
         while listing.has_more():
             for line in await listing.next_page():
                 yield _key_or_prefix(line)
 
-    async def records(self, prefix: str = "", *, after: str = "", before: str = "", reverse: bool = False,
-                      limit: Optional[int] = None) -> AsyncGenerator[Record, None]:
+    async def records(self, prefix: str = "", *, start: str = "", after: str = "", before: str = "",
+                      reverse: bool = False, limit: Optional[int] = None) -> AsyncGenerator[Record, None]:
         """See Table.records."""
         listing = _Listing(self._nodes, limit, reverse,
-                           prefix=prefix, after=after, before=before, values="true")
+                           prefix=prefix, start=start, after=after, before=before, values="true")
         while listing.has_more():
             for line in await listing.next_page():
                 yield _record(line)
