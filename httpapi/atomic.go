@@ -105,9 +105,9 @@ func (p *lineParser) parseTransaction(body []byte, caller kv.Caller) (*kv.Transa
 		case line.ignored:
 			line.Err = httpErrorf(http.StatusBadRequest, "an event without a key is not an operation")
 		case line.Op.Condition.Always() && record.HasEmptyCondition(text): // batches accept an empty condition for compatibility
-			line.Err = httpErrorf(http.StatusBadRequest, "the condition is empty: give a version or *, or leave it out")
+			line.Err = httpErrorf(http.StatusBadRequest, "the condition is empty: give a version or *")
 		case line.Op.Kind != 0 && line.Op.Condition.Always() && record.HasETag(text):
-			line.Err = httpErrorf(http.StatusBadRequest, `"etag" is not a condition: put the version into "if-match", or leave it out`)
+			line.Err = httpErrorf(http.StatusBadRequest, `"etag" is not a condition: put the version into "if-match"`)
 		default:
 			line.Err = t.Add(&line.BatchOp)
 		}

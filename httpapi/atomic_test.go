@@ -109,6 +109,21 @@ func TestTransactionWithInvalidLineIsRejected(t *testing.T) {
 	f.expectValue(t, "m", "")
 }
 
+// A request without its condition, without ?atomic or without its cluster would succeed, and lose the guarantee.
+func TestErrorsDoNotAdviseDroppingGuarantee(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	for lastAdvice, got := range map[string]response{
+		"write atomic without a value":    f.do(t, "POST", "/db?atomic=yes", writeM, linesType),
+		"give a version or *":             f.atomically(t, `{"key":"a","value":"0","if-match":""}`),
+		`put the version into "if-match"`: f.atomically(t, `{"key":"a","value":"0","etag":"5"}`),
+		"another node of that cluster":    f.do(t, "PUT", "/db/k", "v", otherCluster),
+	} {
+		if _, rest, ok := strings.Cut(got.body, lastAdvice); !ok || strings.Contains(rest, " or ") {
+			t.Errorf("got %q, want the advice %q and no alternative", got.body, lastAdvice)
+		}
+	}
+}
+
 func TestInvalidTransactionRequestIsRejected(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	checks := ""

@@ -130,7 +130,7 @@ func (s *batchHandler) newParser(r *http.Request) (p lineParser, err error) {
 	if query.Has(syntax.AtomicQuery) {
 		var ok bool
 		if p.atomic, ok = parseSwitch(query.Get(syntax.AtomicQuery)); !ok {
-			return p, httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s without a value, or leave it out",
+			return p, httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s without a value",
 				syntax.AtomicQuery, excerpt.Of(query.Get(syntax.AtomicQuery)))
 		}
 	}

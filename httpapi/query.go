@@ -45,7 +45,7 @@ func boolParam(r *http.Request, name string) (on bool, err error) {
 	query, err := parseQuery(r, name)
 	if err == nil && query.Has(name) {
 		if on, err = strconv.ParseBool(query.Get(name)); err != nil {
-			err = httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s=true, or leave it out", name, excerpt.Of(query.Get(name)))
+			err = httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s=true or %[1]s=false", name, excerpt.Of(query.Get(name)))
 		}
 	}
 	return on, err

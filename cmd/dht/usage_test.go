@@ -26,7 +26,7 @@ func TestUsageErrors(t *testing.T) {
 		{"a prefix as in get", "watch -r k", "dht watch --prefix PREFIX", nil},
 		{"a prefix for an import", "import f --prefix a/", "--key-prefix PREFIX", nil},
 		{"a key and a prefix", "del k --prefix --yes", "give either KEY or --prefix", nil},
-		{"a prefix from a variable that is not set", "del --prefix '' --yes", "--prefix is empty", nil},
+		{"a prefix from a variable that is not set", "del --prefix '' --yes", "--prefix is empty: give a value\n", nil},
 		{"a prefix and all keys", "del --all --prefix a", "give only one of", nil},
 		{"a condition for a prefix", "del --prefix a --if-version 5", "give only one of", nil},
 		{"a watch of a variable that is not set", "watch ''", "the key is empty", nil},

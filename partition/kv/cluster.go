@@ -58,8 +58,8 @@ type WrongClusterError struct{ Expected, Current partition.ClusterID }
 
 func (e *WrongClusterError) Error() string {
 	return fmt.Sprintf("%v: the request is for the cluster %s, but this node is in the cluster %s. "+
-		"The node may have left the requested cluster. Send the request to another node of that cluster, "+
-		"or start over with this node's cluster", partition.ErrUnavailable, e.Expected, e.Current)
+		"The node may have left the requested cluster. Send the request to another node of that cluster",
+		partition.ErrUnavailable, e.Expected, e.Current)
 }
 
 func (*WrongClusterError) Unwrap() error { return partition.ErrUnavailable }

@@ -45,7 +45,7 @@ func rejectEmptyFlags(flags *pflag.FlagSet) error {
 	var empty []error
 	flags.Visit(func(f *pflag.Flag) {
 		if value := f.Value.String(); value == "" || value == "[]" {
-			empty = append(empty, fmt.Errorf("--%s is empty: give a value, or leave the flag out", f.Name))
+			empty = append(empty, fmt.Errorf("--%s is empty: give a value", f.Name))
 		}
 	})
 	if empty != nil {

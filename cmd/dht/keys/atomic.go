@@ -109,9 +109,9 @@ func (t *transaction) add(line int, text []byte, op record.Operation) error {
 	case op.IsOfNoKey(), op.IsPrefix:
 		return errors.New(`the line has no "key"`)
 	case record.HasEmptyCondition(text): // probably an unset shell variable
-		return errors.New("the condition is empty: give a version or *, or leave it out")
+		return errors.New("the condition is empty: give a version or *")
 	case isBlindWrite && op.Version == 0 && record.HasETag(text):
-		return errors.New(`"etag" is not a condition: put the version into "if-match", or leave it out`)
+		return errors.New(`"etag" is not a condition: put the version into "if-match"`)
 	}
 
 	t.operations = append(t.operations, op)
