@@ -127,7 +127,7 @@ func (a *attempt) send() (*http.Response, error) {
 	case resp.StatusCode/100 == 2:
 		return nil, call.fail(errNoNode, true)
 	}
-	return nil, call.responseError(resp)
+	return nil, call.responseError(resp, a.node.address)
 }
 
 // isDismissal reports whether resp is the 408 that a node sends when it closes an idle connection. The node has not

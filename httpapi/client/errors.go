@@ -150,7 +150,7 @@ func (c *call) fail(err error, unknown bool) error {
 // responseError returns the Error for a response other than 2xx. After a 5xx the outcome of a write is unknown, unless
 // the response is a node's own 503. If a proxy may have resent the write (proxyMayRetry), even that 503 or a 421 leaves
 // the outcome unknown, except with the code no_space.
-func (c *call) responseError(resp *http.Response) error {
+func (c *call) responseError(resp *http.Response, address string) error {
 	p := readProblem(resp)
 	detail := p.Detail
 	fromProxy := resp.StatusCode >= 500 && resp.Header.Get(errcode.Header) == "" && !c.isFromNode(resp.Header)
@@ -174,6 +174,9 @@ func (c *call) responseError(resp *http.Response) error {
 		Code: p.Code, Line: p.Line, Permission: p.Permission,
 	}
 	e.deriveCode()
+	if e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden { // each node has its own tokens file
+		e.Detail += "; denied by " + address[strings.LastIndexByte(address, '@')+1:] // without any user and password
+	}
 	if unknown && c.isWrite() {
 		e.markUnknown("")
 	}

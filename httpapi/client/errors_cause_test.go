@@ -47,7 +47,7 @@ func TestUnknownOutcomeOmitsTheNodesRetryAdvice(t *testing.T) {
 	} {
 		add := call{method: http.MethodPost, idempotencyKey: "random"}
 		resp := &http.Response{StatusCode: status, Header: http.Header{servedByHeader: {"a"}}, Body: io.NopCloser(strings.NewReader(detail))}
-		err := add.responseError(resp)
+		err := add.responseError(resp, "node:9876")
 		if !errors.Is(err, ErrUnknown) || !strings.Contains(err.Error(), "the reason") || strings.Contains(err.Error(), "again") {
 			t.Errorf("got %q, want an unknown outcome with its reason and no advice", err)
 		}

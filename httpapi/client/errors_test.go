@@ -110,6 +110,18 @@ func TestErrorCodeComesFromHeaderOrOlderNodesMessage(t *testing.T) {
 	}
 }
 
+func TestDenialNamesNodeThatResponded(t *testing.T) {
+	for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden} {
+		node := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		address := node.Listener.Addr().String()
+
+		_, err := newClient(t, harness.DeadAddress(t), address).Get(t.Context(), "k")
+		if err == nil || !strings.Contains(err.Error(), "denied by "+address) {
+			t.Errorf("status %d: got %v, want an error that names %s", status, err, address)
+		}
+	}
+}
+
 // Some proxies pass on only the headers that they know, and some have errors in JSON of their own.
 func TestErrorCodeComesFromJSONBodyIfHeaderIsMissing(t *testing.T) {
 	const body = `{"status":403,"code":"forbidden","detail":"in other words","line":3,"permission":"read:a"}`

@@ -76,7 +76,7 @@ func (s *evaluation) noteDifferingSettings(compared []status.SettingGroups) {
 	}
 
 	if len(s.DifferingSettings) > 0 { // give the advice only once
-		s.Notes[len(s.Notes)-1] += "; that is normal during a rolling change, but can make requests fail after a failover; " +
+		s.Notes[len(s.Notes)-1] += "; that is normal during a rolling change, but a request that one node accepts can fail at another; " +
 			`see "Settings that differ" in the manual`
 	}
 }

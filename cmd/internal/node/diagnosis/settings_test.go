@@ -55,3 +55,10 @@ func TestStatusContainsNoFingerprint(t *testing.T) {
 		}
 	}
 }
+
+func TestNoteOnDifferingTokensSaysThatRequestsCanFailNow(t *testing.T) {
+	notes := statusWithSettings(status.Settings{status.SettingTokens: "1"}, status.Settings{status.SettingTokens: "2"}).Notes
+	if want := "a request that one node accepts can fail at another"; len(notes) != 1 || !strings.Contains(notes[0], want) {
+		t.Errorf("got %q, want one note with %q", notes, want)
+	}
+}
