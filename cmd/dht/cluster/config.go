@@ -96,8 +96,13 @@ func confirmReplicas(confirm *cli.Confirmation, from, to int) error {
 	if to >= from {
 		return nil
 	}
-	return confirm.Ask(fmt.Sprintf("Going from %d to %d replicas deletes the extra replicas. After that, losing %s can lose data.\nDelete them?",
-		from, to, english.Count(to, "node", "nodes")))
+	return confirm.Ask(fewerReplicasQuestion(from, to))
+}
+
+func fewerReplicasQuestion(from, to int) string {
+	fewestCopies := (to + 1) / 2 // a partition accepts writes while half of its replicas are in sync
+	return fmt.Sprintf("Going from %d to %d replicas deletes the extra replicas. After that, losing %s can lose data.\nDelete them?",
+		from, to, english.Count(fewestCopies, "node", "nodes"))
 }
 
 // configOperands checks the number of operands, with a hint for the "config set" and "config get" of other programs.
