@@ -24,9 +24,10 @@ func TestPaginationLinkWorksWhenAppendedToHost(t *testing.T) {
 		t.Errorf("got %q, want all three keys", got)
 	}
 	f.do(t, "GET", "/?after=k2&_=1", "", "Accept: text/html, */*").expect(t, 200, "k3\r\n")
+	f.do(t, "GET", "/?after=k1&start=k3", "").expect(t, 200, "k3\r\n")
 	f.do(t, "GET", "/?after=k2&limit=none", "").expectLine(t, 400, "limit")
 	greeting := f.do(t, "GET", "/", "").body
-	for _, probe := range []string{"/?_=1", "/?probe=1", "/?probe=1&limit=1", "/?%"} {
+	for _, probe := range []string{"/?_=1", "/?probe=1", "/?start=1", "/?probe=1&limit=1", "/?%"} {
 		f.do(t, "GET", probe, "").expect(t, 200, greeting)
 	}
 	f.do(t, "POST", "/?after=k2", "").expectLine(t, 405)

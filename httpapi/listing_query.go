@@ -46,13 +46,15 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			return l, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", excerpt.Of(name), len(given[name]))
 		}
 		if given.Has("count") && slices.Contains(notWithCount, name) && !(name == "values" && isOff(text)) {
-			return l, httpErrorf(http.StatusBadRequest, "a count takes no %s: combine it only with prefix, after, before and partition", name)
+			return l, httpErrorf(http.StatusBadRequest, "a count takes no %s: combine it only with prefix, start, after, before and partition", name)
 		}
 
 		ok := true
 		switch name {
 		case "prefix":
 			l.Prefix = []byte(text)
+		case "start":
+			l.From = parseCursor(text)
 		case "after":
 			l.After = parseCursor(text)
 		case "before":
@@ -90,7 +92,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 		case syntax.AtomicQuery:
 			return l, httpErrorf(http.StatusBadRequest, "a transaction needs POST, with one operation per line in its body")
 		default:
-			return l, httpErrorf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, before, reverse, limit, "+
+			return l, httpErrorf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, start, after, before, reverse, limit, "+
 				"delimiter, values, partition, count, sizes and snapshot; a watch also takes watch and since", excerpt.Of(name))
 		}
 		if !ok {
@@ -158,6 +160,7 @@ func isListingAtRoot(r *http.Request) bool {
 
 	given := r.URL.Query()
 	delete(given, syntax.CacheBuster)
+	delete(given, "start") // a Link may include it, but alone it does not turn a health check into a listing
 	for name := range given {
 		if !slices.Contains(listParameters, name) {
 			return false

@@ -84,7 +84,7 @@ func TestListingFormatFollowsAccept(t *testing.T) {
 func TestListingErrorsNameTheBadParameter(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for query, words := range map[string][]string{
-		"ttl=5":                        {`unknown parameter "ttl"`, "prefix, after"},
+		"ttl=5":                        {`unknown parameter "ttl"`, "prefix, start, after"},
 		"atomic":                       {"a transaction needs POST"},
 		"prefix=a&Prefix=b":            {`unknown parameter "Prefix"`},
 		"prefix=a&prefix=b":            {"prefix", "2 times"},
@@ -106,6 +106,9 @@ func TestListingErrorsNameTheBadParameter(t *testing.T) {
 		"watch&since=yesterday":        {"since=yesterday", `"id"`},
 		"watch&limit=5":                {"a watch takes", "limit"},
 		"watch&before=a":               {"a watch takes", "before"},
+		"watch&start=a":                {"a watch takes", "start"},
+		"sizes&start=a":                {"sizes", "no other parameters"},
+		"partition=1&snapshot&start=a": {"snapshot", "no other parameters"},
 		"watch&reverse":                {"a watch takes", "reverse"},
 		"count&reverse":                {"a count takes no reverse"},
 		"sizes&before=a":               {"sizes", "no other parameters"},
@@ -440,9 +443,37 @@ func TestPaginationAcceptsAnyKeyAsCursor(t *testing.T) {
 	f.do(t, "GET", "/db?after="+url.QueryEscape("\uFDD0YQ"), "").expect(t, 200, "\uFDD0YR\r\n")
 }
 
+func TestStartIsInclusiveLowerBoundOnEveryPage(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	for _, key := range []string{"a", "b", "c/", "c/1", "c/2", "d"} {
+		f.table.set(key, "v", 1)
+	}
+
+	for query, want := range map[string]string{
+		"start=b&before=c/2":            "b c/ c/1",
+		"start=c/1&reverse":             "d c/2 c/1",
+		"start=c/&delimiter=/":          "c/ d",
+		"start=c/2&delimiter=/&reverse": "d c/",
+		"start=c/3&delimiter=/":         "d",
+		"start=b&after=c/2":             "d",
+		"start=b&before=b":              "",
+	} {
+		var got []string
+		for next := "?limit=1&" + query; next != ""; {
+			page := f.do(t, "GET", "/db"+next, "")
+			got = append(got, strings.Fields(page.body)...)
+			next, _, _ = strings.Cut(strings.TrimPrefix(page.header.Get("Link"), "<"), ">")
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: got %q, want %s", query, got, want)
+		}
+	}
+	f.do(t, "GET", "/db?start=c/1&count", "").expect(t, 200, "3\n")
+}
+
 // A Table implemented for an earlier release would ignore the range, and list the wrong keys.
 func TestRangeListingIsRejectedIfBackendDoesNotSupportRanges(t *testing.T) {
-	for _, query := range []string{"reverse", "before=k&count"} {
+	for _, query := range []string{"reverse", "before=k&count", "start=k"} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fixture{table: newFakeTable(), served: make(chan error, 1)}
 			f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: struct{ httpapi.Table }{f.table}, Cluster: newFakeCluster()})

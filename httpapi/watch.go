@@ -39,9 +39,9 @@ type watchHandler struct {
 }
 
 func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery) error {
-	if len(q.After) > 0 || len(q.Before) > 0 || q.Reverse || len(q.Delimiter) > 0 || q.Limit > 0 {
+	if len(q.From) > 0 || len(q.After) > 0 || len(q.Before) > 0 || q.Reverse || len(q.Delimiter) > 0 || q.Limit > 0 {
 		return httpErrorf(http.StatusBadRequest,
-			"a watch takes prefix, partition, values and since: leave after, before, reverse, delimiter and limit out")
+			"a watch takes prefix, partition, values and since: leave start, after, before, reverse, delimiter and limit out")
 	}
 
 	if id := r.Header.Get("Last-Event-ID"); id != "" {

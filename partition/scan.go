@@ -31,6 +31,9 @@ type Listing struct {
 	Before []byte
 	// Reverse lists the same keys and common prefixes in descending order.
 	Reverse bool
+	// From is an inclusive lower bound, which applies together with After and stays the same on every page. Unlike After,
+	// it never skips a common prefix. It needs feature level 13.
+	From []byte
 }
 
 // Listed is a key with its record, or a common prefix.
@@ -84,6 +87,9 @@ func (l *Listing) Start(after []byte) (from []byte, ok bool) {
 
 	if bytes.Compare(from, l.Prefix) < 0 {
 		from = l.Prefix
+	}
+	if bytes.Compare(from, l.From) < 0 {
+		from = l.From
 	}
 	hasCrossed := len(l.Before) > 0 && bytes.Compare(from, l.Before) >= 0
 	return from, bytes.HasPrefix(from, l.Prefix) && !hasCrossed

@@ -27,7 +27,9 @@ type Listing struct {
 	Delimiter string
 	Values    bool // include the values
 
-	// Before and Reverse need feature level 9. After and Before are exclusive bounds in byte order, whatever the direction.
+	// Start, After and Before are whole keys, including Prefix. They are bounds in byte order, whatever the direction.
+	// Before and Reverse need feature level 9, and Start needs level 13.
+	Start   string // only this key, which need not exist, and the keys above it
 	Before  string // if not empty, only keys below this one, which need not exist
 	Reverse bool   // list in descending order
 	Limit   int    // maximum number of keys to fetch and yield; 0 means no limit
@@ -105,7 +107,8 @@ func (s session) yieldPage(ctx context.Context, page call, yield func(record.Rec
 // call returns the request for the next page.
 func (l *Listing) call(pageSize int) call {
 	query := url.Values{"limit": {strconv.Itoa(pageSize)}}
-	for name, text := range map[string]string{"prefix": l.Prefix, "after": l.After, "before": l.Before, "delimiter": l.Delimiter} {
+	texts := map[string]string{"prefix": l.Prefix, "start": l.Start, "after": l.After, "before": l.Before, "delimiter": l.Delimiter}
+	for name, text := range texts {
 		if text != "" {
 			query.Set(name, text)
 		}

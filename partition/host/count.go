@@ -20,7 +20,7 @@ const (
 // exactly the keys that would be listed. It returns an error only if it has made no progress.
 func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Count) error {
 	l := partition.Listing{
-		Partitions: req.Partitions, Prefix: req.Prefix, After: req.After, Before: req.Before,
+		Partitions: req.Partitions, Prefix: req.Prefix, From: req.From, After: req.After, Before: req.Before,
 		Bytes: countReadBytes, KeysOnly: true,
 	}
 	r, err := ls.newPageReader(caller, routes, &l, req.LedAt)

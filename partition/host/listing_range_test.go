@@ -12,12 +12,13 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/tests/soak"
 )
 
 // itemsBetween returns what a listing should yield of the keys that exist.
 func itemsBetween(l partition.Listing, exists map[string]bool) (items []string) {
 	for key := range exists {
-		isInRange := key > string(l.After) && (len(l.Before) == 0 || key < string(l.Before))
+		isInRange := key >= string(l.From) && key > string(l.After) && (len(l.Before) == 0 || key < string(l.Before))
 		if !exists[key] || !isInRange || !strings.HasPrefix(key, string(l.Prefix)) {
 			continue
 		}
@@ -45,7 +46,7 @@ func TestRangeListingsMatchModel(t *testing.T) {
 func compareRangesWithModel(t *testing.T, w *world) {
 	w.raiseLevelWithoutIndexing()
 
-	r := rand.New(rand.NewPCG(1, 2))
+	r := rand.New(rand.NewPCG(soak.Seed(t), 2))
 	text := func(length int) (s []byte) {
 		for range length {
 			s = append(s, "ab/\x00\xff"[r.IntN(5)])
@@ -54,7 +55,7 @@ func compareRangesWithModel(t *testing.T, w *world) {
 	}
 
 	exists := make(map[string]bool)
-	for step := range 500 {
+	for step := range soak.Size(500, 5000) {
 		key := string(text(1 + r.IntN(3)))
 		exists[key] = r.IntN(3) > 0
 		if exists[key] {
@@ -65,6 +66,12 @@ func compareRangesWithModel(t *testing.T, w *world) {
 		}
 
 		l := partition.Listing{Prefix: text(r.IntN(2)), After: text(r.IntN(3)), Before: text(r.IntN(4)), Bytes: 1 << 20}
+		switch r.IntN(3) { // From alone, with After, or not at all
+		case 0:
+			l.From, l.After = text(1+r.IntN(3)), nil
+		case 1:
+			l.From = text(1 + r.IntN(3))
+		}
 		count, err := w.count(l, func() {})
 		if want := len(itemsBetween(l, exists)); err != nil || count != want {
 			t.Fatalf("step %d: %+v: counted %d, %v, want %d", step, l, count, err, want)
@@ -72,7 +79,7 @@ func compareRangesWithModel(t *testing.T, w *world) {
 
 		l.Reverse = r.IntN(3) > 0
 		l.KeysOnly = r.IntN(2) == 0
-		l.Delimiter = text(r.IntN(2))
+		l.Delimiter = text(r.IntN(3))
 		l.Limit = r.IntN(10)
 		got, want := listedKeys(w.pages(l)), itemsBetween(l, exists)
 		if !slices.Equal(got, want) {

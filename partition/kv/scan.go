@@ -56,16 +56,16 @@ func (s *Service) Scan(ctx context.Context, c Caller, l partition.Listing) (*Sca
 	return sc, nil
 }
 
-// checkListing rejects a listing that the caller may not read, or whose options the Table would silently ignore. After
-// and Before need no permission check, because they only narrow the prefix.
+// checkListing rejects a listing that the caller may not read, or whose options the Table would silently ignore. The
+// bounds need no permission check, because they only narrow the prefix.
 func (s *Service) checkListing(c Caller, l *partition.Listing) error {
 	if err := s.Authorize(c, ReadKeys, string(l.Prefix)); err != nil {
 		return err
 	}
 
 	_, listsRanges := s.table.(RangeLister)
-	if !listsRanges && (len(l.Before) > 0 || l.Reverse) {
-		return errorf(Unsupported, "this server cannot list with before or reverse: leave them out")
+	if !listsRanges && (len(l.From) > 0 || len(l.Before) > 0 || l.Reverse) {
+		return errorf(Unsupported, "this server cannot list with start, before or reverse: leave them out")
 	}
 	return nil
 }

@@ -64,8 +64,8 @@ type KeyCounter interface {
 	Count(ctx context.Context, l partition.Listing, add func(keys int) error) error
 }
 
-// RangeLister is a Table that honours Listing.Before and Listing.Reverse. Older implementations silently ignore those
-// fields.
+// RangeLister is a Table that honours Listing.From, Listing.Before and Listing.Reverse. Older implementations silently
+// ignore those fields.
 type RangeLister interface {
 	// ListsRanges is only a marker.
 	ListsRanges()

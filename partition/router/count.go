@@ -38,7 +38,10 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 	group, ctx := errgroup.WithContext(ctx)
 	for _, partitions := range wanted.byPrimary {
 		group.Go(func() error {
-			req := rpc.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After, HasBefore: len(l.Before) > 0, Before: l.Before}
+			req := rpc.Count{
+				Partitions: partitions, Prefix: l.Prefix, After: l.After,
+				HasBefore: len(l.Before) > 0, Before: l.Before, HasFrom: len(l.From) > 0, From: l.From,
+			}
 			for len(req.Partitions) > 0 {
 				resp, err := r.countStep(ctx, req)
 				if err == nil {

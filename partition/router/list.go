@@ -91,6 +91,9 @@ func (r *Router) listFreshPage(retry *retrier, l *partition.Listing, divide bool
 
 // levelOf returns the feature level that a listing needs.
 func levelOf(l *partition.Listing) partition.Level {
+	if len(l.From) > 0 {
+		return rpc.FromLevel
+	}
 	if len(l.Before) > 0 || l.Reverse {
 		return rpc.RangeLevel
 	}

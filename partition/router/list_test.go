@@ -34,19 +34,24 @@ func TestListingRereadsDelayedPageALimitedNumberOfTimes(t *testing.T) {
 }
 
 func TestRangeListingsAreNotSentToOlderNodes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := mapWithPrimary(1, 2)
-		m.Level = rpc.RangeLevel - 1
-		net := &scriptedNet{replies: []reply{lost}}
-		r, stop := startRouter(net, m)
-		defer stop()
+	for level, listings := range map[partition.Level][]partition.Listing{
+		rpc.RangeLevel: {{Reverse: true}, {Before: []byte("k")}},
+		rpc.FromLevel:  {{From: []byte("k")}, {From: []byte("k"), Reverse: true}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := mapWithPrimary(1, 2)
+			m.Level = level - 1
+			net := &scriptedNet{replies: []reply{lost}}
+			r, stop := startRouter(net, m)
+			defer stop()
 
-		for _, l := range []partition.Listing{{Reverse: true}, {Before: []byte("k")}} {
-			_, listErr := r.List(t.Context(), l)
-			countErr := r.Count(t.Context(), l, nil)
-			if !errors.Is(listErr, errors.ErrUnsupported) || !errors.Is(countErr, errors.ErrUnsupported) || len(net.sent) > 0 {
-				t.Errorf("%+v: got %v and %v, after %d calls", l, listErr, countErr, len(net.sent))
+			for _, l := range listings {
+				_, listErr := r.List(t.Context(), l)
+				countErr := r.Count(t.Context(), l, nil)
+				if !errors.Is(listErr, errors.ErrUnsupported) || !errors.Is(countErr, errors.ErrUnsupported) || len(net.sent) > 0 {
+					t.Errorf("%+v: got %v and %v, after %d calls", l, listErr, countErr, len(net.sent))
+				}
 			}
-		}
-	})
+		})
+	}
 }

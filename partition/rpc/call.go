@@ -56,6 +56,8 @@ func newCall(opcode byte) Call {
 		return new(Count)
 	case 'n':
 		return &Count{HasBefore: true}
+	case 'i':
+		return &Count{HasFrom: true}
 	case 'b':
 		return new(Batch)
 	case 's':

@@ -22,6 +22,9 @@ type Count struct {
 	// has no flags.
 	HasBefore bool
 	Before    []byte
+	// If HasFrom is set, keys below From are not counted. It has its own opcode, whose request always includes Before.
+	HasFrom bool
+	From    []byte
 	// Resume is the last key counted in the first unfinished partition, or empty if there is none. The response
 	// advances it.
 	Resume []byte
@@ -32,7 +35,10 @@ type Count struct {
 }
 
 func (q *Count) opcode() byte {
-	if q.HasBefore {
+	switch {
+	case q.HasFrom:
+		return 'i'
+	case q.HasBefore:
 		return 'n'
 	}
 	return 'c'
@@ -40,15 +46,18 @@ func (q *Count) opcode() byte {
 
 // Lane implements Call.
 func (q *Count) Lane() (lane partition.Lane, longPoll bool) {
-	return laneFor(len(q.Prefix) + len(q.After) + len(q.Before) + len(q.Resume)), false
+	return laneFor(len(q.Prefix) + len(q.After) + len(q.Before) + len(q.From) + len(q.Resume)), false
 }
 
 func (q *Count) request(c *wire.Coder) {
 	codeShare(c, &q.Partitions, &q.LedAt)
 	c.Bytes(&q.Prefix)
 	c.Bytes(&q.After)
-	if q.HasBefore {
+	if q.HasBefore || q.HasFrom {
 		c.Bytes(&q.Before)
+	}
+	if q.HasFrom {
+		c.Bytes(&q.From)
 	}
 	c.Rest(&q.Resume)
 }

@@ -16,6 +16,9 @@ const SizesLevel partition.Level = 8
 // RangeLevel is the feature level that introduces reverse listings, and upper bounds for listings and counts.
 const RangeLevel partition.Level = 9
 
+// FromLevel is the feature level that introduces inclusive lower bounds for listings and counts.
+const FromLevel partition.Level = 13
+
 // List fetches one primary's share of a page of a listing.
 type List struct {
 	partition.Listing
@@ -46,7 +49,8 @@ func (q *List) request(c *wire.Coder) {
 	// An older node ignores unknown flags, but rejects extra fields. So Reverse always sends Before, to keep such a
 	// node from listing in the wrong direction.
 	hasBefore := len(q.Before) > 0 || q.Reverse
-	c.Flags(&q.Values, &q.KeysOnly, &q.MaySkip, &q.Sizes, &hasBefore, &q.Reverse) // KeysOnly needs partition.IndexLevel
+	hasFrom := len(q.From) > 0
+	c.Flags(&q.Values, &q.KeysOnly, &q.MaySkip, &q.Sizes, &hasBefore, &q.Reverse, &hasFrom) // KeysOnly needs partition.IndexLevel
 	wire.Number(c, &q.Limit)
 	wire.Number(c, &q.Bytes)
 	codeShare(c, &q.Partitions, &q.LedAt)
@@ -56,7 +60,10 @@ func (q *List) request(c *wire.Coder) {
 	if hasBefore {
 		c.Bytes(&q.Before)
 	}
-	c.Check(hasBefore == (len(q.Before) > 0 || q.Reverse))
+	if hasFrom {
+		c.Bytes(&q.From)
+	}
+	c.Check(hasBefore == (len(q.Before) > 0 || q.Reverse) && hasFrom == (len(q.From) > 0))
 }
 
 // codeShare encodes or decodes the partitions that a request covers. If ledAt is not 0, it sends an empty list and that

@@ -23,6 +23,10 @@ func TestListRequestWithMapVersionOmitsPartitionIDs(t *testing.T) {
 			&List{Listing: partition.Listing{Reverse: true}, LedAt: 9}, "6c300000000900000000"},
 		{&Count{Partitions: led, LedAt: 9, HasBefore: true, Before: []byte("k")},
 			&Count{LedAt: 9, HasBefore: true, Before: []byte("k")}, "6e00090000016b"},
+		{&List{Listing: partition.Listing{Partitions: led, From: []byte("k")}, LedAt: 9},
+			&List{Listing: partition.Listing{From: []byte("k")}, LedAt: 9}, "6c4000000009000000016b"},
+		{&Count{Partitions: led, LedAt: 9, HasFrom: true, From: []byte("k")},
+			&Count{LedAt: 9, HasFrom: true, From: []byte("k")}, "690009000000016b"},
 	} {
 		body := join(EncodeRequest(c.sent))
 		got, err := DecodeRequest(body)
@@ -32,10 +36,11 @@ func TestListRequestWithMapVersionOmitsPartitionIDs(t *testing.T) {
 	}
 }
 
-func TestListRequestIsRejectedIfFlagsContradictUpperBound(t *testing.T) {
+func TestListRequestIsRejectedIfFlagsContradictBounds(t *testing.T) {
 	for name, request := range map[string]string{
 		"reverse without the field": "6c2000000009000000",
 		"forward with an empty end": "6c100000000900000000",
+		"an empty lower bound":      "6c400000000900000000",
 	} {
 		body, _ := hex.DecodeString(request)
 		if got, err := DecodeRequest(body); err == nil {

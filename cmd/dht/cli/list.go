@@ -32,11 +32,12 @@ func (p *Program) List(ctx context.Context, c *client.Client, l Listing) error {
 	}
 
 	printed, err := p.PrintRecords(l, c.List(ctx, client.Listing{
-		Prefix: l.Prefix, After: keys.After, Before: keys.Before, Reverse: keys.Reverse, Values: l.Values, Limit: l.Limit,
+		Prefix: l.Prefix, Start: keys.Start, After: keys.After, Before: keys.Before, Reverse: keys.Reverse,
+		Values: l.Values, Limit: l.Limit,
 	}))
 	isEmpty := err == nil && printed == 0
-	if isEmpty && (keys.After != "" || keys.Before != "") {
-		p.Noticef("no key is in this range; --after is its lower bound and --before its upper, and both include the prefix")
+	if isEmpty && (keys.Start != "" || keys.After != "" || keys.Before != "") {
+		p.Noticef("no key is in this range; --start or --after is its lower bound and --before its upper, and each includes the prefix")
 	} else if isEmpty {
 		p.Noticef("no key starts with %q", Truncate(l.Prefix))
 		p.HintGlob(l.Prefix, l.Command)

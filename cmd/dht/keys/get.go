@@ -107,7 +107,7 @@ func (g *get) printKeys(cmd *cobra.Command, args []string) error {
 	case *g.limit != 0:
 		return cli.FlagErrorf("%w: --limit needs --prefix", cli.ErrUsage)
 	case g.keyRange.IsSet():
-		return cli.FlagErrorf("%w: --after, --before and --reverse need --prefix", cli.ErrUsage)
+		return cli.FlagErrorf("%w: --start, --after, --before and --reverse need --prefix", cli.ErrUsage)
 	case g.separator != "" && *g.format == cli.OutputJSON:
 		return cli.FlagErrorf("%w: with -o json each value is on its own line: leave --separator out", cli.ErrUsage)
 	}

@@ -36,7 +36,7 @@ dht keys log/ --reverse --limit 20`,
 				return cli.FlagErrorf("--local lists all keys of the node: leave PREFIX out")
 			}
 			if *local && keys.IsSet() {
-				return cli.FlagErrorf("--local lists all keys of the node: leave --after, --before and --reverse out")
+				return cli.FlagErrorf("--local lists all keys of the node: leave --start, --after, --before and --reverse out")
 			}
 			return prefixFlag.InsteadOf("PREFIX", cli.Operands(0, 1))(cmd, args)
 		},

@@ -22,6 +22,8 @@ func TestListAndCountByPrefixAsTextAndJSON(t *testing.T) {
 	n.Run(t, "", "get", "-r", "nobody").Expect(t, "get -r of nothing", cli.ExitOK, "")
 	n.Run(t, "", "keys", "--reverse", "--limit", "2").Expect(t, "the last keys", cli.ExitOK, "b\na/2\n")
 	n.Run(t, "", "get", "-r", "", "--after", "%61/1", "--before", "%62", "--encoded").Expect(t, "a range", cli.ExitOK, "a/2\t\n")
+	n.Run(t, "", "keys", "--start", "%61/2", "--before", "b", "--encoded").Expect(t, "a half-open range", cli.ExitOK, "a/2\n")
+	n.Run(t, "", "get", "-r", "a/", "--start", "a/2").Expect(t, "values from a start", cli.ExitOK, "a/2\t\n")
 	n.Run(t, "", "keys", "--after", "b", "--before", "a").Expect(t, "bounds that cross", cli.ExitOK, "")
 	n.Run(t, "", "keys", "--local", "--reverse").Expect(t, "a range of local keys", cli.ExitUsage, "")
 	n.Run(t, "", "get", "b", "--after", "a").Expect(t, "a range without a prefix", cli.ExitUsage, "")
