@@ -169,26 +169,31 @@ func ExampleClient_BatchAll() {
 	// cities/2 had changed
 }
 
-// Leader election. The leader publishes its address in a second key, with a write that fails if the lock is lost.
-func ExampleClient_TryLock() {
+// Leader election. The lock carries the leader's address, which any client can look up.
+func ExampleClient_TryLockWithValue() {
 	ctx := context.Background()
 	c := client.New(client.DefaultAddress)
 	defer c.Close()
 
 	const ttl, wait = 15 * time.Second, time.Minute
-	lock, err := c.TryLock(ctx, "leader/lock", ttl, wait)
+	lock, err := c.TryLockWithValue(ctx, "leader", ttl, wait, []byte("web1:8080"))
 	if err != nil {
 		log.Fatal(err) // ErrCondition if another leader held the lock throughout the wait
 	}
 	defer lock.Unlock(ctx)
 
-	// Do the leader's work with lock.Context(), which is cancelled if the lock is lost.
+	if leader, err := c.LockHolder(ctx, "leader"); err == nil && leader.Held {
+		fmt.Println("the leader is at", string(leader.Value))
+	}
+
+	// Do the leader's work with lock.Context(), which is cancelled if the lock is lost, and check the token in each write.
 	_, err = c.Atomic(lock.Context(), []client.Op{
-		client.OpCheck("leader/lock", client.Condition{IfVersion: lock.Token()}),
-		client.OpPut("leader/address", []byte("web1:8080"), client.PutOptions{}),
+		client.OpCheck("leader", client.Condition{IfVersion: lock.Token()}),
+		client.OpPut("schedule", []byte("nightly"), client.PutOptions{}),
 	})
 	fmt.Println("leading:", err == nil)
 	// Prints:
+	// the leader is at web1:8080
 	// leading: true
 }
 

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -19,7 +20,7 @@ import (
 var ErrLockLost = errors.New("the lock is lost")
 
 // Lock is a distributed lock: a key with a TTL, which its holder renews in the background. Acquire one with
-// Client.Lock or Client.TryLock.
+// Client.Lock or Client.TryLock. Do not write to the key, because that ends the lock.
 //
 // A holder that is paused can lose the lock without noticing. So pass Token to the resource that the lock protects,
 // which must reject tokens lower than the highest it has seen.
@@ -70,15 +71,29 @@ const lockGrace = 5 * time.Second
 // TryLock fails with ErrNotDone or ErrUnknown at most 5 s after wait has elapsed. If the lock was granted but the
 // response was lost, the lock is released in the background, or else expires.
 func (c *Client) TryLock(ctx context.Context, key string, ttl, wait time.Duration) (*Lock, error) {
+	return c.TryLockWithValue(ctx, key, ttl, wait, nil)
+}
+
+// LockWithValue is like [Client.Lock], and publishes a value, such as a leader's address. [Client.LockHolder] returns
+// the value while the lock is held. Keep the value well below 64 KiB, the limit for a write that waits.
+func (c *Client) LockWithValue(ctx context.Context, key string, ttl time.Duration, value []byte) (*Lock, error) {
+	return c.TryLockWithValue(ctx, key, ttl, waitForever, value)
+}
+
+// TryLockWithValue is like [Client.TryLock], and publishes a value as [Client.LockWithValue] does.
+func (c *Client) TryLockWithValue(ctx context.Context, key string, ttl, wait time.Duration, value []byte) (*Lock, error) {
 	put := call{method: http.MethodPost, path: keyPath + key}
 	if err := checkLock(ctx, put.name(), ttl); err != nil {
 		return nil, err
 	}
 
-	// The value is unique, so that this caller recognizes its lock if the response is lost. It also shows
+	// The stored value is unique, so that this caller recognizes its lock if the response is lost. It also shows
 	// operators who holds the lock.
 	host, _ := os.Hostname()
 	owner := fmt.Sprintf("%s %d %s", host, os.Getpid(), rand.Text())
+	if len(value) > 0 {
+		owner += valueMark + string(value)
+	}
 	l := &Lock{key: key, ttl: ttl, done: make(chan struct{})}
 
 	until := time.Now().Add(max(wait, 0))
@@ -101,6 +116,36 @@ func (c *Client) TryLock(ctx context.Context, key string, ttl, wait time.Duratio
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
 	go l.keepAlive()
 	return l, nil
+}
+
+// valueMark separates the holder's unique name from its value in a lock's key. All clients use this format.
+const valueMark = "\nvalue="
+
+// errNoToken is the failure of a lock whose version is noVersion, which as a token would be higher than all later ones.
+var errNoToken = errors.New("a lock needs the ETag as its fencing token, but the response has none: " +
+	"check whether a proxy removes that header")
+
+// LockHolder describes the current holder of a lock. The zero value means that the lock is free.
+type LockHolder struct {
+	Held  bool
+	Value []byte  // empty if the holder gave none
+	Token Version // the holder's fencing token
+}
+
+// LockHolder returns the value and the fencing token of a lock's current holder. A free lock is not an error: Held is
+// false. A holder that has died is returned until its lock expires.
+func (c *Client) LockHolder(ctx context.Context, key string) (LockHolder, error) {
+	stored, err := c.Get(ctx, key)
+	if err != nil || !stored.Found {
+		return LockHolder{}, err
+	}
+	if stored.Version == noVersion {
+		get := call{method: http.MethodGet, path: keyPath + key}
+		return LockHolder{}, get.fail(errNoToken, false)
+	}
+
+	_, value, _ := bytes.Cut(stored.Bytes, []byte(valueMark))
+	return LockHolder{Held: true, Value: value, Token: stored.Version}, nil
 }
 
 // acquire waits for the key to be absent, and then writes owner to it. The until argument is the deadline for retries.
@@ -137,10 +182,9 @@ func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.
 			return err
 		case token == 0:
 			continue
-		case token == noVersion: // as a fencing token, it would be higher than all later ones
+		case token == noVersion:
 			put := call{method: http.MethodPost, path: keyPath + l.key}
-			return put.fail(errors.New("a lock needs the ETag as its fencing token, but the response has none: "+
-				"check whether a proxy removes that header"), true)
+			return put.fail(errNoToken, true)
 		}
 
 		// The TTL may have started as early as the request, which may have waited long, or even earlier if a

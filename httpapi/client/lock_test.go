@@ -107,6 +107,21 @@ func TestLockSurvivesLostResponse(t *testing.T) {
 	})
 }
 
+func TestLockWithValueSurvivesLostResponseAndPublishesValue(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		const value = "web1\nvalue=\xff"
+		c := fakeNodeClient(t, (&lockNode{dropResponses: 1}).ServeHTTP)
+		if _, err := c.LockWithValue(t.Context(), "lock", time.Minute, []byte(value)); err != nil {
+			t.Fatal(err)
+		}
+
+		holder, err := c.LockHolder(t.Context(), "lock")
+		if err != nil || !holder.Held || string(holder.Value) != value || holder.Token != 1 {
+			t.Errorf("got the holder %+v, %v, want %q with the token 1", holder, err, value)
+		}
+	})
+}
+
 func TestLockFailsOnPermanentError(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(414) })
