@@ -32,6 +32,33 @@
 
 GO ?= go
 
+# The Go releases that our dependencies support, oldest first, each with its latest security patch. Pebble's swiss package
+# does not compile with a later release, and a toolchain line in go.mod cannot select an older one.
+GO_RELEASES = go1.26.10 go1.27.3
+NEWEST_GO = $(lastword $(GO_RELEASES))
+
+# These take a version such as go1.27.3, go1.28rc1 or devel go1.28-f3b1c2.
+minor_of = $(shell echo '$(1)' | sed -n 's/^[a-z ]*1\.\([0-9]*\).*/\1/p')
+patch_of = $(or $(shell echo '$(1)' | sed -n 's/^go1\.[0-9]*\.\([0-9]*\).*/\1/p'),0)
+is_less = $(shell [ "$(1)" -lt "$(2)" ] 2>/dev/null && echo yes)
+
+# If Go is too new, the go command downloads NEWEST_GO, unless the user has set GO, or GOTOOLCHAIN to other than auto.
+GO_VERSION := $(shell GOTOOLCHAIN='$(GOTOOLCHAIN)' $(GO) env GOVERSION)
+GO_MINOR := $(call minor_of,$(GO_VERSION))
+ifneq ($(call is_less,$(call minor_of,$(NEWEST_GO)),$(GO_MINOR)),)
+GO_CHOICE := $(filter-out go,$(GO)) $(or $(GOTOOLCHAIN),$(shell $(GO) env -changed GOTOOLCHAIN | cut -d "'" -f 2))
+ifeq ($(filter-out auto local+auto,$(GO_CHOICE)),)
+override GOTOOLCHAIN := $(NEWEST_GO)
+export GOTOOLCHAIN
+else
+$(warning the storage engine may not compile with $(GO_VERSION): set GOTOOLCHAIN=$(NEWEST_GO))
+endif
+endif
+
+# PATCHED_GO is the release that replaces the Go in use, or empty if that has all security patches that we know of.
+PATCHED_GO = $(foreach release,$(filter go1.$(GO_MINOR).%,$(GO_RELEASES)),$(if \
+	$(call is_less,$(call patch_of,$(GO_VERSION)),$(call patch_of,$(release))),$(release)))
+
 SEED ?= 0
 HISTORIES ?= 100000
 WORLDS ?= 500
@@ -88,6 +115,7 @@ dist:
 	sh deploy/package-clients.sh "$$VERSION" dist; \
 	sh deploy/package-chart.sh "$$VERSION" dist
 	@cd dist && sha256sum * >SHA256SUMS
+	@$(if $(PATCHED_GO),echo "WARNING: do not publish dist/: $(GO_VERSION) has known vulnerabilities. Run: GOTOOLCHAIN=$(PATCHED_GO) make dist" >&2)
 
 # Keep the manifest's header comment. Remove blank lines, because they differ between Helm versions.
 manifest:

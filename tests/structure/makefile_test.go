@@ -1,0 +1,103 @@
+package structure_test
+
+import (
+	"cmp"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// fakeGo stands in for an installed Go of the release $INSTALLED, on which go env -w has saved $SAVED as GOTOOLCHAIN.
+const fakeGo = `#!/bin/sh
+toolchain=${GOTOOLCHAIN:-$SAVED}
+case $toolchain in go1.*) version=$toolchain ;; *) version=$INSTALLED ;; esac
+case $* in
+"env GOVERSION") echo "$version" ;;
+"env -changed GOTOOLCHAIN") [ -z "$toolchain" ] || echo "GOTOOLCHAIN='$toolchain'" ;;
+build*) echo "compiled by $version." ;;
+esac
+`
+
+// makeWithFakeGo returns a function that runs the Makefile without sources, with fakeGo and the given variables.
+// The function returns all output.
+func makeWithFakeGo(t *testing.T) func(environment []string, args ...string) string {
+	makefile, err := os.ReadFile(filepath.Join(moduleRoot, "Makefile"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	for name, text := range map[string]string{"Makefile": string(makefile), "go.mod": "", "go.sum": "", "go": fakeGo, "other-go": fakeGo} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	return func(environment []string, args ...string) string {
+		cmd := exec.Command("make", args...)
+		cmd.Dir = dir
+		cmd.Env = append(environment, "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
+		output, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("make %q with %q: %v: %s", args, environment, err, output)
+		}
+		return string(output)
+	}
+}
+
+func TestMakeSelectsSupportedGoUnlessUserHasChosen(t *testing.T) {
+	run := makeWithFakeGo(t)
+	for _, c := range []struct {
+		installed, environment, argument, want string
+		warns                                  bool
+	}{
+		{installed: "go1.26.0", want: "go1.26.0"},
+		{installed: "go1.27.99", want: "go1.27.99"},
+		{installed: "go1.28.0", want: "go1.27.3"},
+		{installed: "go1.28rc1", want: "go1.27.3"},
+		{installed: "devel go1.100-f3b1c2 Tue Jan 5", want: "go1.27.3"},
+		{installed: "go1.28.0", environment: "GOTOOLCHAIN=auto", want: "go1.27.3"},
+
+		{installed: "go1.28.0", environment: "GOTOOLCHAIN=go1.26.5", want: "go1.26.5"},
+		{installed: "go1.28.0", environment: "SAVED=go1.26.5", want: "go1.26.5"},
+		{installed: "go1.28.0", argument: "GOTOOLCHAIN=go1.26.5", want: "go1.26.5"},
+		{installed: "go1.28.0", environment: "GOTOOLCHAIN=local", want: "go1.28.0", warns: true},
+		{installed: "go1.28.0", environment: "SAVED=local", want: "go1.28.0", warns: true},
+		{installed: "go1.28.0", argument: "GO=other-go", want: "go1.28.0", warns: true},
+	} {
+		got := run(append(strings.Fields(c.environment), "INSTALLED="+c.installed), cmp.Or(c.argument, "build"))
+		if !strings.Contains(got, "compiled by "+c.want+".") || strings.Contains(got, "set GOTOOLCHAIN=") != c.warns {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+func TestMakeDistEndsWithWarningIfGoLacksSecurityPatches(t *testing.T) {
+	run := makeWithFakeGo(t)
+	advice := regexp.MustCompile(`WARNING: .* GOTOOLCHAIN=(go1\.\d+)\.\d+ make dist.*\n$`)
+	for installed, want := range map[string]string{
+		"go1.26.8": "go1.26", "go1.27.0 X:nodwarf5": "go1.27", "go1.27rc2": "go1.27",
+		"go1.26.100": "", "go1.27.3": "", "go1.28.0": "",
+	} {
+		var got string
+		if match := advice.FindStringSubmatch(run([]string{"INSTALLED=" + installed}, "--dry-run", "dist")); match != nil {
+			got = match[1]
+		}
+		if got != want {
+			t.Errorf("%s: got the advice to use a patch of %q, want %q", installed, got, want)
+		}
+	}
+}
+
+func TestManualNamesGoThatMakeSelects(t *testing.T) {
+	built := makeWithFakeGo(t)([]string{"INSTALLED=go1.100.0"}, "build")
+	_, selected, _ := strings.Cut(strings.TrimSuffix(built, ".\n"), "compiled by ")
+	for _, page := range []string{"operations/install.md", "guides/embedding.md"} {
+		text, err := os.ReadFile(filepath.Join(moduleRoot, "docs", page))
+		if want := "`GOTOOLCHAIN=" + selected + "`"; err != nil || !strings.Contains(string(text), want) {
+			t.Errorf("%s does not mention %s (error: %v)", page, want, err)
+		}
+	}
+}
