@@ -72,7 +72,7 @@ type Object struct {
 type Options struct {
 	// Create creates a missing directory. A bucket is never created.
 	Create bool
-	// Notify receives messages for the user about slow calls and failed cleanups. It may be nil.
+	// Notify receives messages for the user about ignored settings, slow calls and failed cleanups. It may be nil.
 	Notify func(message string)
 }
 

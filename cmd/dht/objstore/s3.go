@@ -39,7 +39,16 @@ func openBucket(location string, cfg s3Config, o Options) (Store, error) {
 		return nil, err
 	}
 
-	client, err := minio.NewCore(cfg.endpoint.Host, &minio.Options{
+	if o.Notify == nil {
+		o.Notify = func(string) {}
+	}
+	for _, warning := range cfg.warnings {
+		o.Notify(warning)
+	}
+	route := cfg.routeTo(name)
+	cfg.warnUnmet(route, o.Notify)
+
+	client, err := minio.NewCore(route.host, &minio.Options{
 		Creds:      credentials.New(cfg.credentials),
 		Secure:     cfg.endpoint.Scheme == "https",
 		Region:     cfg.region,
@@ -49,11 +58,8 @@ func openBucket(location string, cfg s3Config, o Options) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	client.SetS3EnableDualstack(false) // use the same endpoints as AWS's tools, which private networks expect
+	route.apply(client)
 
-	if o.Notify == nil {
-		o.Notify = func(string) {}
-	}
 	return &bucket{
 		client: client, transport: transport, name: name, prefix: prefix, notify: o.Notify,
 		partSize: cfg.partSize, buffers: make(freeList, partBuffers),

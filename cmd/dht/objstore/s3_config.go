@@ -22,8 +22,11 @@ type s3Config struct {
 	endpoint    *url.URL
 	region      string // "" means look up the bucket's region
 	caBundle    string // path of a PEM file; "" means the system's CAs
+	dualStack   bool   // use Amazon's endpoints that also have IPv6
+	fips        bool   // use Amazon's FIPS endpoints
 	credentials credentials.Provider
-	partSize    int // initial part size of multipart uploads, in bytes
+	warnings    []string // about settings that the credential source ignores
+	partSize    int      // initial part size of multipart uploads, in bytes
 	dial        func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
@@ -35,21 +38,25 @@ func readS3Config(getenv func(string) string) (s3Config, error) {
 		return s3Config{}, err
 	}
 
+	isOn := func(setting string) bool {
+		return strings.EqualFold(cmp.Or(getenv("AWS_"+strings.ToUpper(setting)), profile[setting]), "true")
+	}
 	cfg := s3Config{
-		region:   cmp.Or(getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION"), profile["region"]),
-		caBundle: cmp.Or(getenv("AWS_CA_BUNDLE"), profile["ca_bundle"]),
-		partSize: firstPartSize,
-		dial:     (&net.Dialer{Timeout: stallTimeout}).DialContext,
+		dualStack: isOn("use_dualstack_endpoint"),
+		fips:      isOn("use_fips_endpoint"),
+		region:    cmp.Or(getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION"), profile["region"]),
+		caBundle:  cmp.Or(getenv("AWS_CA_BUNDLE"), profile["ca_bundle"]),
+		partSize:  firstPartSize,
+		dial:      (&net.Dialer{Timeout: stallTimeout}).DialContext,
 	}
 
-	// The library replaces Amazon's global endpoint by that of the bucket's region.
-	endpoint := cmp.Or(getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"), profile["endpoint_url"], "https://s3.amazonaws.com")
+	endpoint := cmp.Or(getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"), profile["endpoint_url"], "https://"+globalHost)
 	cfg.endpoint, err = url.Parse(endpoint)
 	if err != nil || !isOrigin(cfg.endpoint) {
 		return s3Config{}, errors.New("the S3 endpoint (AWS_ENDPOINT_URL) must be https://HOST[:PORT] or http://HOST[:PORT], without a user or a path")
 	}
 
-	cfg.credentials, err = chooseCredentials(getenv, profile, cfg.region)
+	cfg.credentials, err = cfg.chooseCredentials(getenv, profile)
 	return cfg, err
 }
 
@@ -60,7 +67,7 @@ func isOrigin(u *url.URL) bool {
 
 // chooseCredentials returns the first configured credential source. It avoids minio's credential chain, which hides
 // errors and falls back to the instance metadata service or to anonymous requests.
-func chooseCredentials(getenv func(string) string, profile map[string]string, region string) (credentials.Provider, error) {
+func (cfg *s3Config) chooseCredentials(getenv func(string) string, profile map[string]string) (credentials.Provider, error) {
 	id := strings.TrimSpace(getenv("AWS_ACCESS_KEY_ID"))
 	secret := strings.TrimSpace(getenv("AWS_SECRET_ACCESS_KEY"))
 	switch {
@@ -70,12 +77,23 @@ func chooseCredentials(getenv func(string) string, profile map[string]string, re
 	case id != "" || secret != "":
 		return nil, errors.New("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither")
 	case getenv("AWS_WEB_IDENTITY_TOKEN_FILE") != "":
-		return &credentials.IAM{Region: region, Endpoint: cmp.Or(getenv("AWS_ENDPOINT_URL_STS"), getenv("AWS_ENDPOINT_URL"))}, nil
+		sts := cmp.Or(getenv("AWS_ENDPOINT_URL_STS"), getenv("AWS_ENDPOINT_URL"))
+		if sts == "" && (cfg.fips || cfg.dualStack) { // STS names these endpoints differently from region to region
+			cfg.warnings = append(cfg.warnings, "the web identity is sent to the standard endpoint of STS: "+
+				"for a FIPS or dual-stack one, set AWS_ENDPOINT_URL_STS")
+		}
+		return &credentials.IAM{Region: cfg.region, Endpoint: cmp.Or(sts, defaultSTSEndpoint(cfg.region))}, nil
 	case profile["role_arn"] != "":
 		return nil, errors.New("dht cannot assume the role_arn of an AWS profile: use another profile " +
 			"with credential_process = aws configure export-credentials --profile NAME")
-	case cmp.Or(profile["aws_access_key_id"], profile["credential_process"], profile["sso_role_name"]) != "":
+	case cmp.Or(profile["aws_access_key_id"], profile["sso_role_name"]) != "":
 		return &profileCredentials{getenv: getenv}, nil
+	case profile["credential_process"] != "":
+		verbatim, err := readProfileWith(getenv, ini.LoadOptions{IgnoreInlineComment: true, PreserveSurroundedQuote: true})
+		if err != nil {
+			return nil, err
+		}
+		return newProcessCredentials(verbatim["credential_process"])
 	case cmp.Or(getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"), getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI")) != "":
 		return &credentials.IAM{}, nil // IAM reads these variables itself
 	case strings.EqualFold(getenv("AWS_EC2_METADATA_DISABLED"), "false"):
@@ -104,11 +122,16 @@ func (p *profileCredentials) RetrieveWithCredContext(cc *credentials.CredContext
 
 // readProfile returns the settings of the current profile.
 func readProfile(getenv func(string) string) (map[string]string, error) {
-	config, err := readAWSFile(getenv, "AWS_CONFIG_FILE", "config")
+	return readProfileWith(getenv, ini.LoadOptions{})
+}
+
+func readProfileWith(getenv func(string) string, options ini.LoadOptions) (map[string]string, error) {
+	options.Loose, options.AllowNestedValues = true, true
+	config, err := readAWSFile(getenv, "AWS_CONFIG_FILE", "config", options)
 	if err != nil {
 		return nil, err
 	}
-	keys, err := readAWSFile(getenv, "AWS_SHARED_CREDENTIALS_FILE", "credentials")
+	keys, err := readAWSFile(getenv, "AWS_SHARED_CREDENTIALS_FILE", "credentials", options)
 	if err != nil {
 		return nil, err
 	}
@@ -124,12 +147,12 @@ func readProfile(getenv func(string) string) (map[string]string, error) {
 		return nil, errors.New("the profile named by AWS_PROFILE is not in the AWS config or credentials file")
 	}
 
-	// An endpoint that is given for S3 alone overrides the general one.
+	// Settings of the endpoint that are given for S3 alone override the general ones.
 	for _, section := range []string{name, "profile " + name, "services " + profile["services"]} {
 		for _, line := range config.Section(section).Key("s3").NestedValues() {
 			setting, value, _ := strings.Cut(line, "=")
-			if strings.TrimSpace(setting) == "endpoint_url" {
-				profile["endpoint_url"] = strings.TrimSpace(value)
+			if setting = strings.TrimSpace(setting); setting == "endpoint_url" || setting == "use_dualstack_endpoint" {
+				profile[setting] = strings.TrimSpace(value)
 			}
 		}
 	}
@@ -138,7 +161,7 @@ func readProfile(getenv func(string) string) (map[string]string, error) {
 
 // readAWSFile parses the file that the environment variable names, or else the file in ~/.aws with the given base name.
 // A missing file counts as empty.
-func readAWSFile(getenv func(string) string, variable, base string) (*ini.File, error) {
+func readAWSFile(getenv func(string) string, variable, base string, options ini.LoadOptions) (*ini.File, error) {
 	name := getenv(variable)
 	home := cmp.Or(getenv("HOME"), getenv("USERPROFILE"))
 	if name == "" && home == "" {
@@ -146,7 +169,7 @@ func readAWSFile(getenv func(string) string, variable, base string) (*ini.File, 
 	}
 
 	name = cmp.Or(name, filepath.Join(home, ".aws", base))
-	file, err := ini.LoadSources(ini.LoadOptions{Loose: true, AllowNestedValues: true}, name)
+	file, err := ini.LoadSources(options, name)
 	if err == nil {
 		_, err = ini.LooseLoad(name) // check that minio's parser settings accept the file too
 	}

@@ -54,7 +54,7 @@ role_arn = arn
 		{"AWS_EC2_METADATA_DISABLED=false", "IAM"},
 		{keys, "https://s3.amazonaws.com  *credentials.Static"},
 		{config, "http://default r1 *objstore.profileCredentials"},
-		{config + " AWS_PROFILE=nested", "http://nested  *objstore.profileCredentials"},
+		{config + " AWS_PROFILE=nested", "http://nested  *objstore.processCredentials"},
 		{config + " AWS_DEFAULT_REGION=r2 AWS_ENDPOINT_URL=http://all " + keys, "http://all r2 *credentials.Static"},
 		{config + " AWS_DEFAULT_REGION=r2 AWS_REGION=r3 AWS_ENDPOINT_URL=http://all AWS_ENDPOINT_URL_S3=http://s3", "http://s3 r3"},
 		{config + " AWS_PROFILE=role", "credential_process"},

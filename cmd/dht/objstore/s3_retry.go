@@ -78,8 +78,9 @@ func isTransient(err error) bool {
 
 	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	_, isLocal := errors.AsType[*fs.PathError](err)
+	_, isSetup := errors.AsType[setupError](err)
 	isFinal := errors.Is(err, http.ErrSchemeMismatch) || errors.Is(err, ErrLockLost) || errors.Is(err, errCannotResume)
-	return !isUntrusted && !isLocal && !isFinal
+	return !isUntrusted && !isLocal && !isSetup && !isFinal
 }
 
 // remedies says what to do about the usual error codes of S3.
