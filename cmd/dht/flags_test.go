@@ -62,8 +62,31 @@ func TestPrefixFlagSelectsKeysInEveryCommand(t *testing.T) {
 	if got := n.Run(t, "", "keys", "--local", "--limit", "2"); strings.Count(got.Stdout, "\n") != 2 {
 		t.Errorf("keys --local --limit 2: got %+v", got)
 	}
+}
 
-	if got := n.Run(t, "", "backup", file, "--prefix", "a/", "--prefix", "b"); !strings.Contains(got.Stderr, `only the last --prefix ("b") is used`) {
-		t.Errorf("two prefixes: got %+v", got)
+func TestFlagThatDropsValueCausesOneWarning(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	for _, c := range []struct{ line, flag string }{
+		{"import - --key hall --key seat", "key"},
+		{"import - --key seat --key hall --key hall", "key"},
+		{"keys --prefix a/ --prefix b/ --prefix c/", "prefix"},
+		{"keys --limit 1 --limit 2", "limit"},
+		{"count -o text --output=json", "output"},
+		{"import - --key seat --dry-run --dry-run=false", "dry-run"},
+		{"serve --secret SECRET1 --secret SECRET2 --replicas 99", "secret"},
+
+		{"import - --key seat --key seat --dry-run --dry-run", ""},
+		{"count --timeout 60 --timeout 1m", ""},
+		{"count --timeout 5s", ""}, // replaces DHT_TIMEOUT
+		{"serve --join a:1 --join b:1 --allow-origin http://a --allow-origin http://b --replicas 99", ""},
+		{"restore file --key a --key b", ""}, // is rejected
+	} {
+		got := dht.Run(t, "hall,seat,guest\nA,1,Ada\n", []string{"DHT_ADDR=" + n.Address, "DHT_TIMEOUT=9s"}, strings.Fields(c.line)...)
+
+		warnings := strings.Count(got.Stderr, "only the last is used")
+		namesFlag := strings.Contains(got.Stderr, "--"+c.flag+" takes one value")
+		if warnings != min(len(c.flag), 1) || namesFlag != (c.flag != "") || strings.Contains(got.Stderr, "SECRET") {
+			t.Errorf("dht %s: got %q, want a warning only for the flag %q, and no secret", c.line, got.Stderr, c.flag)
+		}
 	}
 }

@@ -27,6 +27,9 @@ func AddFlagGroups(cmd *cobra.Command, groups ...FlagGroup) {
 			if slices.Contains([]string{"int", "int64", "uint64"}, f.Value.Type()) {
 				f.Value = decimalFlag{f.Value}
 			}
+			if !isRepeatable(f) {
+				f.Value = &singleValue{Value: f.Value}
+			}
 		})
 		cmd.Flags().AddFlagSet(g.FlagSet)
 	}

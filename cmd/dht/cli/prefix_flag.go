@@ -1,15 +1,12 @@
 package cli
 
-import (
-	"slices"
-
-	"github.com/spf13/cobra"
-)
+import "github.com/spf13/cobra"
 
 // PrefixFlag implements --prefix for all commands that operate on many keys. Some commands also accept the prefix as an
 // operand, or as KEY with --recursive.
 type PrefixFlag struct {
-	given []string // all values on the command line; the last one is used
+	text  string
+	isSet bool
 }
 
 // PrefixFlag adds --prefix to the group. usage must contain `PREFIX` in backquotes.
@@ -23,23 +20,18 @@ func (g FlagGroup) PrefixFlag(usage string) *PrefixFlag {
 const PrefixOperandUsage = "`PREFIX` same as the PREFIX argument"
 
 // String implements pflag.Value.
-func (f *PrefixFlag) String() string {
-	if !f.IsSet() {
-		return ""
-	}
-	return f.given[len(f.given)-1]
-}
+func (f *PrefixFlag) String() string { return f.text }
 
 // Set implements pflag.Value.
 func (f *PrefixFlag) Set(text string) error {
-	f.given = append(f.given, text)
+	f.text, f.isSet = text, true
 	return nil
 }
 
 // Type implements pflag.Value.
 func (f *PrefixFlag) Type() string { return "string" }
 
-func (f *PrefixFlag) IsSet() bool { return f.given != nil }
+func (f *PrefixFlag) IsSet() bool { return f.isSet }
 
 // InsteadOf returns an operand validator for a command in which --prefix replaces the operand called name. With
 // --prefix the validator rejects all operands. Otherwise it calls check.
@@ -70,16 +62,4 @@ func (f *PrefixFlag) Decode(args []string, encoded EncodedFlag) (string, error) 
 		return "", nil
 	}
 	return encoded.Decode(args[0])
-}
-
-// warnRepeatedPrefix warns if --prefix was given with several different values. Only the last is used, so a backup
-// would otherwise silently omit keys.
-func (p *Program) warnRepeatedPrefix(cmd *cobra.Command) {
-	flag := cmd.Flags().Lookup("prefix")
-	if flag == nil {
-		return
-	}
-	if f, ok := flag.Value.(*PrefixFlag); ok && slices.ContainsFunc(f.given, func(text string) bool { return text != f.String() }) {
-		p.Warnf("only the last --prefix (%q) is used: run the command once for each prefix", Truncate(f.String()))
-	}
 }

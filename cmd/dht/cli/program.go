@@ -116,7 +116,7 @@ func (p *Program) RunE(body func(cmd *cobra.Command, args []string) error) func(
 		}
 
 		p.parsed = true
-		p.warnRepeatedPrefix(cmd)
+		p.warnRepeatedFlags(cmd.Flags())
 		return body(cmd, args)
 	}
 }
