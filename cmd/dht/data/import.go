@@ -224,7 +224,8 @@ func (i *importer) done() string { return english.Count(i.succeeded(), i.singula
 func (i *importer) summarize(output cli.OutputFormat, dryRun bool) error {
 	duplicates, err := i.duplicates.Count()
 	repeat := english.Count(duplicates, i.singular+" repeats", i.plural+" repeat")
-	result := map[string]any{"done": i.succeeded(), "failed": i.count.Failed, "duplicates": duplicates}
+	// Scripts take a "failed" of 0 for success, so it includes the rows with an unknown outcome.
+	result := map[string]any{"done": i.succeeded(), "failed": i.count.Failed + i.count.Unknown, "duplicates": duplicates}
 	switch {
 	case err != nil:
 		result["duplicates"] = nil

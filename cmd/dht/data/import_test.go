@@ -144,6 +144,7 @@ func TestImportCountsUnknownOutcomesSeparately(t *testing.T) {
 	for _, c := range []struct{ response, output, want string }{
 		{done + failed + unknown, "text", "1 line done, 1 failed, 1 with an unknown outcome"},
 		{done + unknown + unknown, "json", `"unknown": 2`},
+		{done + failed + unknown, "json", `"failed": 2`},
 		{unknown + ended, "text", "0 lines done, 0 failed, 1 with an unknown outcome"},
 		{done, "text", "1 line done, 0 failed, 2 with an unknown outcome"},
 	} {

@@ -47,6 +47,7 @@ type header struct {
 	fitsData  bool     // most later rows have this row's width
 	fitsNext  bool     // the next row has this row's width
 	previous  *header  // the preceding row, or nil
+	nextCells []string // the next row's cells; nil if there is none
 	nextLine  int      // line number of the next row; 0 if there is none
 }
 
@@ -237,7 +238,7 @@ func (h *header) checkAgainst(below []*header) {
 		}
 		if i == 0 {
 			row.previous = h
-			h.nextLine = row.line
+			h.nextCells, h.nextLine = row.names, row.line
 			h.fitsNext = fits
 		}
 	}

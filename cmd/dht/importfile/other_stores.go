@@ -14,9 +14,11 @@ const (
 
 	consulAdvice = "if this is from Consul, its values are in base64, which dht import does not decode: " + recipeAdvice
 	etcdAdvice   = "if this is from etcd, its keys and values are in base64, which dht import does not decode: " + recipeAdvice
+
+	cloudflareAdvice = `if this is from Cloudflare, values with "base64":true are in base64, which dht import does not decode: ` + recipeAdvice
 )
 
-// exportAdvice returns conversion advice if the member names look like a Consul or etcd export, and otherwise "".
+// exportAdvice returns conversion advice if the member names look like a Consul, etcd or Cloudflare export, and otherwise "".
 func exportAdvice(names []string) string {
 	has := func(name string) bool { return findName(names, name) >= 0 }
 	switch {
@@ -24,18 +26,21 @@ func exportAdvice(names []string) string {
 		return consulAdvice
 	case has("mod_revision") && has("key"), has("kvs") && has("header"):
 		return etcdAdvice
+	case has("base64") && has("key") && has("value"):
+		return cloudflareAdvice
 	}
 	return ""
 }
 
-// reportEncodedValue warns if a value from a Consul or etcd export is about to be stored still base64-encoded.
+// reportEncodedValue warns if a value from such an export is about to be stored still base64-encoded.
 func reportEncodedValue(obj object, o *Options) {
 	i := findName(obj.names, "value")
 	if i < 0 || obj.values[i][0] != '"' {
 		return
 	}
 	advice := exportAdvice(obj.names)
-	if advice == "" {
+	isPlainText := advice == cloudflareAdvice && string(obj.values[findName(obj.names, "base64")]) != "true"
+	if advice == "" || isPlainText {
 		return
 	}
 

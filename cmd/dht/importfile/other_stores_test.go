@@ -8,6 +8,9 @@ import (
 func TestBase64ExportsGetMigrationAdvice(t *testing.T) {
 	for _, export := range []string{
 		`[{"key":"a","flags":0,"value":"aGk="}]`,
+		`[{"key":"icon","value":"dGlja2V0","base64":true}]`,
+		`{"key":"icon","value":"dGlja2V0","base64":true}`,
+		`[{"key":"a","value":"text"},{"key":"icon","value":"dGlja2V0","base64":true}]`,
 		`[{"LockIndex":0,"Key":"a","Flags":0,"Value":"aGk=","CreateIndex":5,"ModifyIndex":5}]`,
 		`{"header":{"revision":2},"kvs":[{"key":"YQ==","create_revision":2,"mod_revision":2,"version":1,"value":"aGk="}],"count":1}`,
 		`{"key":"YQ==","create_revision":2,"mod_revision":2,"version":1,"value":"aGk="}`,
@@ -20,6 +23,7 @@ func TestBase64ExportsGetMigrationAdvice(t *testing.T) {
 		}
 	}
 	expect(t, "not base64", read(`[{"key":"a","flags":0,"value":"hi!"}]`, Options{Key: "key", Value: "value"}), "a=hi!")
+	expect(t, "marked as text", read(`[{"key":"a","value":"text","base64":false}]`, Options{Key: "key", Value: "value"}), "a=text")
 }
 
 func TestTTLThatLooksLikeUnixTimeCausesWarning(t *testing.T) {

@@ -1,7 +1,9 @@
 package importfile
 
 import (
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -12,6 +14,11 @@ func (t *table) reportHeader(row *csvRow, titles int, o *Options) {
 	o.leaveOut(unitLine, titles)
 	if titles > 0 && o.Header == 0 {
 		o.warnf("the header is line %d, and the lines above it are not imported: to confirm or correct that, add --header LINE", t.line)
+	}
+
+	if o.Header == 0 && t.headerMayBeData() {
+		o.warnf("line %d is read as the header (--header %[1]d), and is not imported, but it looks like data: "+
+			"if the file has no header, put a line with column names above it", t.line)
 	}
 
 	unused := t.unusedColumns()
@@ -29,6 +36,43 @@ func (t *table) reportHeader(row *csvRow, titles int, o *Options) {
 			o.warnf("white space is removed from the column name %.40q: to keep it, add --verbatim", name)
 		}
 	}
+}
+
+// dataCell matches cells that are common in data and rare as column names: numbers, dates, email addresses and UUIDs.
+var dataCell = regexp.MustCompile(`^(\PL*\d\PL*|\d{4}-\d\d-\d\d.*|\S+@\S+\.\S+|[[:xdigit:]-]{32,36})$`)
+
+// headerMayBeData reports whether the header may be the first row of a file that has none. That is so if the key column's
+// name looks like data, or if the header has such cells in exactly the columns in which the next row has them.
+func (t *table) headerMayBeData() bool {
+	alike, different := 0, 0
+	for i, name := range t.names[:min(len(t.names), len(t.nextCells))] {
+		switch isData := dataCell.MatchString(name); {
+		case name == "" || t.nextCells[i] == "":
+		case isData != dataCell.MatchString(t.nextCells[i]):
+			different++
+		case isData:
+			alike++
+		}
+	}
+
+	if different == 0 && alike > 0 {
+		return true
+	}
+	return dataCell.MatchString(t.names[t.key]) && !numbersColumns(t.names)
+}
+
+// numbersColumns reports whether names are 0, 1, 2 and so on, which pandas writes for unnamed columns. Its index may
+// come first, and has no name.
+func numbersColumns(names []string) bool {
+	if names[0] == "" {
+		names = names[1:]
+	}
+	for i, name := range names {
+		if name != strconv.Itoa(i) {
+			return false
+		}
+	}
+	return true
 }
 
 // reportDialect warns if a row may be from a program that does not follow RFC 4180.

@@ -213,3 +213,21 @@ func TestUnevenDataRowIsNotMistakenForHeader(t *testing.T) {
 		"a wide title":  {"Sorted by,id,name\nID,n\n1,a\n", byID, "note: …\nnote: the header is line 2…\n1=…"},
 	})
 }
+
+func TestHeaderThatLooksLikeDataCausesWarning(t *testing.T) {
+	const warned = "note: line 1 is read as the header (--header 1)…if the file has no header…\n"
+	check(t, map[string]example{
+		"a column number as the key": {"1,Globe,Leeds\n2,Rex,York\n", Options{Key: "1"}, warned + `2={"1":"2","Globe":"Rex","Leeds":"York"}`},
+		"a word as the key":          {"1,Globe\n2,Rex\n", Options{Key: "Globe"}, warned + "Rex=…"},
+		"a column of mixed kinds":    {"1,n/a\n2,5\n", Options{Key: "1"}, warned + "2=…"},
+		"a single row":               {"1,Globe\n", Options{Key: "1"}, warned},
+		"a single column":            {"ada@example.com\nbob@example.com\n", Options{Key: "ada@example.com"}, warned + "bob@example.com=…"},
+		"timestamps":                 {"a\t2026-12-26T14:05Z\nb\t2026-12-27T09:00Z\n", Options{Key: "a"}, warned + "b=…"},
+		"only numbers":               {"0,1,2\n3,4,5\n", Options{Key: "0"}, warned + "3=…"},
+
+		"a confirmed header":    {"1,Globe\n2,Rex\n", Options{Key: "1", Header: 1}, "2=…"},
+		"from pandas":           {"0,1,2\n7,Rex,York\n", Options{Key: "0"}, `7={"0":"7","1":"Rex","2":"York"}`},
+		"from pandas, an index": {",0,1\n0,Rex,5\n", Options{Key: "1"}, "5=…"},
+		"a column for a year":   {"id,2026\n7,1200\n", byID, "7=…"},
+	})
+}
