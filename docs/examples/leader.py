@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Leader election: of all who run `leader.py GROUP`, one leads. If it dies, the next does after the TTL.
 
+The leader publishes the variable ADDRESS, or else its host name. `leader.py GROUP --who` prints it.
+
 A paused leader may go on for a moment beside its successor. So send the term with all that the leader does,
 and let the receiver refuse a term lower than one that it has seen.
 
@@ -8,6 +10,7 @@ Get the client from any node: curl -O localhost:9876/client/dht.py. DHT_ADDR has
 token with the rights to read and write leaders/.
 """
 import os
+import socket
 import sys
 import time
 
@@ -17,10 +20,10 @@ import dht  # noqa: E402
 TTL = float(os.environ.get("TTL", "15"))  # in seconds; it must outlast a failover of the cluster
 
 
-def campaign(table: dht.Table, group: str) -> None:
+def campaign(table: dht.Table, group: str, address: str) -> None:
     while True:
         try:
-            with table.lock(f"leaders/{group}", ttl=TTL) as lock:
+            with table.lock(f"leaders/{group}", ttl=TTL, value=address) as lock:
                 print("leading in term", lock.token, flush=True)
                 while lock.held:
                     time.sleep(0.1)  # Do one short step of the leader's work here.
@@ -29,6 +32,16 @@ def campaign(table: dht.Table, group: str) -> None:
             time.sleep(1)
 
 
-if len(sys.argv) != 2:
+def print_leader(table: dht.Table, group: str) -> None:
+    leader = table.lock_holder(f"leaders/{group}")
+    if leader is None:
+        sys.exit("nobody leads")
+    print(leader.text, "leads in term", leader.token)
+
+
+if len(sys.argv) == 2:
+    campaign(dht.Table(), sys.argv[1], os.environ.get("ADDRESS") or socket.gethostname())
+elif sys.argv[2:] == ["--who"]:
+    print_leader(dht.Table(), sys.argv[1])
+else:
     sys.exit(__doc__)
-campaign(dht.Table(), sys.argv[1])

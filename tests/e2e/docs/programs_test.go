@@ -292,7 +292,7 @@ func TestLeaderAndHeartbeatExamplesSurviveMachineFailure(t *testing.T) {
 	c := exampleCluster{nodes: harness.Cluster(t, 3)}
 	leader := startExample(t, c, ttl, "leader.py", "web")
 	firstTerm := leader.awaitEnding(t, leading)
-	successor := startExample(t, c, ttl, "leader.py", "web")
+	successor := startExample(t, c, "ADDRESS=b:80", "leader.py", "web")
 
 	instance := startExample(t, c, ttl, "heartbeat.py", "announce", "web", "a:80")
 	startExample(t, c, ttl, "heartbeat.py", "announce", "web", "b:80")
@@ -311,5 +311,11 @@ func TestLeaderAndHeartbeatExamplesSurviveMachineFailure(t *testing.T) {
 	nextTerm := successor.awaitEnding(t, leading)
 	if nextTerm <= firstTerm {
 		t.Errorf("got %q after %q", nextTerm, firstTerm)
+	}
+
+	c.nodes = c.nodes[1:]
+	want := "b:80 " + strings.Replace(nextTerm, "leading", "leads", 1)
+	if got, err := runExample(t, c, ttl, "leader.py", "web", "--who"); err != nil || got != want {
+		t.Errorf("--who: got %q, %v, want %q", got, err, want)
 	}
 }
