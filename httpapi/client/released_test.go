@@ -190,6 +190,21 @@ var (
 	_                                                                             = client.Result{Answer: record.Answer{}, Err: client.ErrUnknown}
 )
 
+// The lock values and the inclusive bound of 0.27.0.
+var (
+	_ interface {
+		LockHolder(ctx context.Context, key string) (client.LockHolder, error)
+		LockWithValue(ctx context.Context, key string, ttl time.Duration, value []byte) (*client.Lock, error)
+		TryLockWithValue(ctx context.Context, key string, ttl, wait time.Duration, value []byte) (*client.Lock, error)
+	} = (*client.Client)(nil)
+
+	_ = client.LockHolder{Held: yes, Value: []byte{}, Token: client.Version(large)}
+	_ = client.Listing{Start: text}
+)
+
+// Programs may compare a CheckError with ==, so it must not gain a slice.
+var _ map[client.CheckError]bool
+
 // Programs compare values with these errors and constants.
 func TestReleasedErrorsAndConstantsAreUnchanged(t *testing.T) {
 	all := []error{client.ErrNotDone, client.ErrUnknown, client.ErrCondition, client.ErrDamaged, client.ErrLockLost, client.ErrViewLost,
