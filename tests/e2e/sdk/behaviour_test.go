@@ -112,6 +112,8 @@ var behaviours = []behaviour{
 	{name: "read, modify, write", call: "transfer", args: args{"to": "somebody", "by": 1}, result: "null", stored: "40"},
 
 	{name: "false is no wait", languages: scriptLanguages, call: "lock", args: args{"wait": false}, result: "ConditionFailed", stored: unchanged},
+	{name: "null is no value", languages: scriptLanguages, call: "lock", args: args{"value": nil, "wait": 0}, result: "TypeError", stored: unchanged},
+	{name: "a number is no value", languages: scriptLanguages, call: "lock", args: args{"value": 7, "wait": 0}, result: "TypeError", stored: unchanged},
 	{name: "a lock must expire", call: "lock", args: args{"ttl": "none"}, result: "TypeError|TableError", stored: unchanged},
 	{name: "an option is not for each operation", languages: scriptLanguages, call: "batch put", options: args{"ttl": 500}, result: "TypeError", stored: unchanged},
 	{name: "an option is not for each operation", languages: scriptLanguages, call: "batch delete", options: args{"version": 0}, result: "TypeError", stored: unchanged},

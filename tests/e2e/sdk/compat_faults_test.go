@@ -5,7 +5,6 @@ package sdk_test
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -78,20 +77,6 @@ func TestReleasedProgramsSurviveFaultsAfterUpgrade(t *testing.T) {
 			}
 		})
 	}
-}
-
-// clientsFor returns a folder with the drivers in the directory programs, and with the clients of a module.
-func clientsFor(t *testing.T, programs, module string) string {
-	t.Helper()
-	folder := linkClients(t, module, "dht.js")
-	for _, name := range []string{"driver.go", "driver.py", "driver.mjs"} {
-		text, err := os.ReadFile(filepath.Join(programs, name))
-		must(t, err)
-		must(t, os.WriteFile(filepath.Join(folder, name), text, 0o600))
-	}
-
-	must(t, buildWithClientOf(module, filepath.Join(folder, "driver.go"), folder))
-	return folder
 }
 
 // setup is a program in one language, with one version of its client and one of the node.

@@ -110,6 +110,7 @@ func TestSDKLockRequiresFencingToken(t *testing.T) {
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		nodes := newFakeCluster(t, "298 WRITTEN")
 		d.expect(t, target{Nodes: nodes.nodes}, "lock", args{"key": "k", "ttl": 5}, "Unknown")
+		d.expect(t, target{Nodes: nodes.nodes}, "holder", args{"key": "k"}, "TableError")
 	})
 }
 

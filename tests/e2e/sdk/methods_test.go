@@ -261,6 +261,14 @@ func TestAllSDKsReturnSameRangeListingsAndWatchEvents(t *testing.T) {
 		d.expect(t, dst, "keys", args{"reverse": true, "limit": 2}, `["d","c"]`)
 		d.expect(t, dst, "keys", args{"after": "a", "before": "d", "reverse": true}, `["c","b"]`)
 		d.expect(t, dst, "keys", args{"after": "d", "before": "a"}, `[]`)
+		d.expect(t, dst, "keys", args{"start": "b", "before": "d"}, `["b","c"]`)
+		d.expect(t, dst, "keys", args{"start": "b", "reverse": true}, `["d","c","b"]`)
+		if d.language != "go" {
+			records, end := d.do(t, dst, "records", args{"start": "d"})
+			if !strings.HasPrefix(records, `[{"key":"d"`) {
+				t.Errorf("records from d: got %s %s", records, end)
+			}
+		}
 
 		d.start(t, dst, "follow", args{"prefix": "a"}).await(t, `{"a":"v"}`)
 		d.start(t, dst, "watch", args{"prefix": "a"}).await(t, `"put:a:v"`)

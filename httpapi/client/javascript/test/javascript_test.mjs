@@ -19,6 +19,14 @@ async function serve(t, handler) {
 	return new URL(`http://127.0.0.1:${server.address().port}`)
 }
 
+test("lockHolder returns a binary value as it was when lock was called", async () => {
+	const key = `holder/${Math.random()}`
+	const value = Uint8Array.of(0xff, 10, 0)
+	const holder = table.lock(key, () => table.lockHolder(key), { value })
+	value.fill(1)
+	assert.deepEqual([...(await holder).bytes], [0xff, 10, 0])
+})
+
 // JavaScript would turn any value into a string, such as "[object Object]", and ignore unknown options.
 test("refuses what it would take for something else", async () => {
 	for (const [call, message] of [

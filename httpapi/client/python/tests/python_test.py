@@ -241,6 +241,22 @@ class TableTest(unittest.TestCase):
                 is_bypassed = any("bypasses" in str(warning.message) for warning in warned)
                 self.assertEqual(is_bypassed, kind is WithoutOptions)
 
+    def test_lock_holder_returns_a_binary_value(self) -> None:
+        with self.table.lock(self.key, value=b"\xff\n\0") as lock:
+            self.assertEqual(self.table.lock_holder(self.key), (b"\xff\n\0", lock.token))
+
+    def test_lock_holder_reads_through_a_subclass(self) -> None:
+        class Json(dht.Table):
+            def put(self, key, value, **options):
+                return super().put(key, json.dumps(value), **options)
+
+            def read(self, key):
+                record = super().read(key)
+                return record and record._replace(value=json.loads(record.value))
+
+        with Json() as table, table.lock(self.key, value="web1") as lock:
+            self.assertEqual(table.lock_holder(self.key), (b"web1", lock.token))
+
     def test_fills_a_transaction_with_text(self):
         texts = ["x" * 1_000_000, "я" * 500_000, '"' * 780_000, "\ufeff\x85\0\n" + "x" * 99]
         for value in [*map(str.encode, texts), b"\xff" * 780_000]:

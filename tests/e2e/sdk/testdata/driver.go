@@ -43,7 +43,7 @@ type arguments struct {
 	By                                    int64
 	Min, Max                              *int64
 	IdempotencyKey                        string
-	After, Before, Since                  string
+	Start, After, Before, Since           string
 	Reverse                               bool
 	Limit                                 int
 	Operations                            []arguments
@@ -193,7 +193,8 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 		err = c.Renew(ctx, a.Key, a.ttl(), condition)
 	case "keys":
 		keys := []string{}
-		for one, failure := range c.List(ctx, client.Listing{Prefix: a.Prefix, After: a.After, Before: a.Before, Reverse: a.Reverse, Limit: a.Limit}) {
+		listing := client.Listing{Prefix: a.Prefix, Start: a.Start, After: a.After, Before: a.Before, Reverse: a.Reverse, Limit: a.Limit}
+		for one, failure := range c.List(ctx, listing) {
 			keys, err = append(keys, one.Key), failure
 		}
 		result = keys
@@ -203,6 +204,11 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 		return watch(ctx, c, r)
 	case "follow":
 		return follow(ctx, c, r)
+	case "holder":
+		var holder client.LockHolder
+		if holder, err = c.LockHolder(ctx, a.Key); holder.Held {
+			result = []any{string(holder.Value), holder.Token}
+		}
 	case "lock", "held", "unlock", "cancel":
 		return lock(ctx, c, r)
 	default:
@@ -330,7 +336,7 @@ func lock(ctx context.Context, c *client.Client, r *request) error {
 		mu.Lock()
 		waits[r.ID] = cancel
 		mu.Unlock()
-		l, err := c.Lock(ctx, r.Args.Key, r.Args.ttl())
+		l, err := c.LockWithValue(ctx, r.Args.Key, r.Args.ttl(), []byte(r.Args.Value))
 		if err != nil {
 			return err
 		}

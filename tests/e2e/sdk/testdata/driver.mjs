@@ -69,7 +69,13 @@ async function* run(table, id, call, args, tell) {
 		await table.lock(key, lock => new Promise(unlock => {
 			locks[id] = { lock, unlock }
 			tell({ id, value: lock.token })
-		}), { ttl, signal, ...options })
+		}), { ttl, signal, ...("value" in args && { value }), ...options })
+	} else if (call === "holder") {
+		const holder = await table.lockHolder(key)
+		yield holder && [holder.text, holder.token]
+	} else if (call === "conflicts") {
+		const error = await table.atomic(operations).catch(failed => failed)
+		yield [error, ...error.conflicts].map(one => `${one.line} ${one.key} ${one.version ?? 0} ${one.code}`)
 	} else if (call === "held") yield locks[options.id].lock.held
 	else if (call === "unlock") locks[options.id].unlock()
 	else yield await table[call](key, { signal, ...options }) // get, delete

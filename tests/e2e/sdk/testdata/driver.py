@@ -130,6 +130,14 @@ def run(table, id, call, args):
             locks[id] = lock, threading.Event()
             yield lock.token
             locks[id][1].wait()
+    elif call == "holder":
+        holder = table.lock_holder(**args)
+        yield holder and [holder.text, holder.token]
+    elif call == "conflicts":
+        try:
+            table.atomic([operation(**one) for one in args["operations"]])
+        except dht.CheckFailed as error:
+            yield [f"{one.line} {one.key} {one.version or 0} {one.code}" for one in (error, *error.conflicts)]
     elif call == "held":
         yield locks[args["id"]][0].held
     elif call == "unlock":
