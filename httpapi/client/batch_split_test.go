@@ -24,6 +24,7 @@ type splitCluster struct {
 
 	requests atomic.Int32
 	hook     atomic.Pointer[func(r *http.Request, gets int)] // runs before the response to a batch
+	hangsAt  atomic.Int32                                    // a response hangs after this many results; 0 means never
 }
 
 func withSplitCluster(t *testing.T, size int, test func(t *testing.T, s *splitCluster)) {
@@ -82,6 +83,11 @@ func (s *splitCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		(*hook)(r, len(lines))
 	}
 	for i, line := range lines {
+		if i > 0 && i == int(s.hangsAt.Load()) {
+			http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+			return
+		}
 		if o, _ := record.ParseOperation(line); o.Key == "forbidden" {
 			fmt.Fprintf(w, `{"status":403,"line":%d}`+"\n", i+1)
 		} else {
@@ -222,4 +228,17 @@ func TestHedgedSplitBatchYieldsEachResultOnce(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSplitBatchYieldsOnlyMissingResultsAfterPartlyDeliveredFallback(t *testing.T) {
+	withSplitCluster(t, 3, func(t *testing.T, s *splitCluster) {
+		s.hangsAt.Store(3) // only the whole batch has more results
+		s.onBatch(func(_ *http.Request, gets int) {
+			if gets == 1 {
+				time.Sleep(2 * splitHedgeDelay)
+			}
+		})
+
+		s.expectRequests(3+1, s.keys...)
+	})
 }

@@ -307,13 +307,13 @@ func (r *retrier) isInDoubt() bool { return r.hadUnknownOutcome && r.call.idempo
 func (r *retrier) backOff(ctx context.Context, err error) bool {
 	endsRound := r.failures%len(r.session.cluster.nodes()) == 0
 	if r.policy != longRunning {
-		return !endsRound || notify.Sleep(ctx, failoverBackoff)
+		return !endsRound || notify.Sleep(ctx, jittered(failoverBackoff))
 	}
 	if !r.notified && (endsRound || statusOf(err) != 0) {
 		r.notified = true
 		r.session.reportWait(r.untrusted.addTo(r.reason))
 	}
-	notify.Sleep(ctx, failoverBackoff) // if ctx is done, the next attempt reports that
+	notify.Sleep(ctx, jittered(failoverBackoff)) // if ctx is done, the next attempt reports that
 	return true
 }
 

@@ -287,6 +287,33 @@ func TestPrimaryThatKeepsFailingIsRarelyTriedAgain(t *testing.T) {
 	})
 }
 
+// A primary that is cut off from its cluster still responds to probes, and takes seconds to reject a call.
+func TestNewCallsAvoidPrimaryThatOnlyRespondsToProbes(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.read(c, 100)
+		m.c.set(behavior{work: 5 * time.Second})
+		go callPut(t.Context(), c)
+		time.Sleep(1100 * time.Millisecond)
+
+		mustSucceed(t, callPut(m.within(time.Second), c))
+	})
+}
+
+func TestCallsStayWithBusyPrimaryWhileOneCallIsOverdue(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.clientAtA()
+		m.read(c, 100)
+		m.c.set(hangFirst(1))
+		go callPut(t.Context(), c)
+		synctest.Wait()
+
+		m.read(c, 30)
+
+		m.c.expect(t, "/db", 1+30)
+	})
+}
+
 func TestIncompleteRouteRefreshIsSoonRepeated(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.clientAtA()

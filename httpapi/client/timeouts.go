@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math/rand/v2"
 	"net"
 	"runtime"
 	"time"
@@ -12,7 +13,7 @@ import (
 const (
 	// retryTimeout is how long a Client keeps retrying while no node serves it.
 	retryTimeout = time.Minute
-	// failoverBackoff is the wait after a failed attempt, or after a failed round of all nodes.
+	// failoverBackoff is the average wait after a failed attempt, or after a failed round of all nodes.
 	failoverBackoff = 200 * time.Millisecond
 	// connectTimeout limits a dial. A dial to a powered-off machine hangs instead of being refused.
 	connectTimeout = 5 * time.Second
@@ -27,6 +28,10 @@ const (
 	// wait that overflows 32 bits of seconds.
 	maxWait = time.Hour
 )
+
+// jittered returns a random duration from half of d to one and a half times d, so that calls that have failed together do
+// not retry together.
+func jittered(d time.Duration) time.Duration { return d/2 + rand.N(d) }
 
 // newDialer returns a dialer whose connections fail 15 seconds after the other machine stops responding. Without TCP
 // keepalive, a request that waits for a lock could not tell a dead machine from a lock that is still held.

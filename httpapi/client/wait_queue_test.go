@@ -4,11 +4,115 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"pipelinedht/partition/notify"
 )
+
+// work runs a fixed pool of workers for the given time, and returns how many calls failed later than grace.
+func work(workers int, grace, length time.Duration, call func(worker int) error) int32 {
+	var failed atomic.Int32
+	var running sync.WaitGroup
+	start := time.Now()
+	for i := range workers {
+		running.Go(func() {
+			for time.Since(start) < length {
+				if call(i) != nil && time.Since(start) > grace {
+					failed.Add(1)
+				}
+			}
+		})
+	}
+	running.Wait()
+	return failed.Load()
+}
+
+// hold passes through g with a timeout of one second, and holds it for the given time or until the timeout.
+func hold(g *gate, service time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	if err := g.enter(ctx, newWaiter(ctx, noTimeout)); err != nil {
+		return err
+	}
+	defer g.leave()
+	notify.Sleep(ctx, service)
+	return ctx.Err()
+}
+
+func TestWorkersThatWaitMostOfTheirTimeoutRecoverFromStall(t *testing.T) {
+	for workers, service := range map[int]time.Duration{71: 10 * time.Millisecond, 8: 100 * time.Millisecond, 2: 360 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			g := new(gate)
+			call := func(int) error { return hold(g, service) }
+			before := work(workers, 0, 5*time.Second, call)
+
+			_ = g.enter(t.Context(), new(waiter)) // the gate is free
+			time.AfterFunc(2500*time.Millisecond, g.leave)
+			after := work(workers, 10*time.Second, 20*time.Second, call)
+
+			if before > 0 || after > 0 {
+				t.Errorf("%d workers: %d calls failed before the stall and %d after it, want none", workers, before, after)
+			}
+		})
+	}
+}
+
+func TestOverloadedQueueReleasesCallsThatCanFinish(t *testing.T) {
+	for _, service := range []time.Duration{10 * time.Millisecond, 300 * time.Millisecond, 800 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			const turns = 100
+			g := new(gate)
+			var served atomic.Int32
+			for range 10 * turns {
+				go func() {
+					if hold(g, service) == nil {
+						served.Add(1)
+					}
+				}()
+				time.Sleep(service / 10)
+			}
+			time.Sleep(time.Second)
+
+			if got := served.Load(); got < turns*8/10 {
+				t.Errorf("a service time of %v: %d calls succeeded in the time for %d", service, got, turns)
+			}
+		})
+	}
+}
+
+// The node needs 70 % of the timeout to serve each worker once, and works on calls that have timed out.
+func TestWorkersInLimiterRecoverFromStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const workers = 700
+		var busyUntil atomic.Int64 // nanoseconds since start
+		start := time.Now()
+		w := &limiter{limit: initialLimit}
+		call := func(int) error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			ticket := &ticket{waiter: waiter{timeout: time.Second}}
+			if err := w.enter(ctx, ticket); err != nil {
+				return err
+			}
+
+			signal := signalTimeout
+			if notify.Sleep(ctx, time.Duration(busyUntil.Add(int64(time.Millisecond)))-time.Since(start)) {
+				signal = signalResponse
+			}
+			w.leave(ticket, signal)
+			return ctx.Err()
+		}
+		time.AfterFunc(3*time.Second, func() { busyUntil.Add(int64(2 * time.Second)) })
+
+		if failed := work(workers, 9*time.Second, 12*time.Second, call); failed > 0 {
+			t.Errorf("%d calls failed long after the stall", failed)
+		}
+	})
+}
 
 func TestCallWithLongDeadlineCompletesDuringSpike(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
