@@ -21,11 +21,11 @@ from ._transport import _PROBE_AFTER, _Exchange, _probe_head
 from ._waiting import _T, _Stopwatch
 
 _PROBE_TIMEOUT = 2  # seconds after which a node that has not answered a probe is silent
-_PROBE_INTERVAL = 2.4  # least seconds from one probe of a node to the next
+_PROBE_INTERVAL = 2  # least seconds from one probe of a node to the next
 _AVOID_FAILED = 10  # seconds for which new calls prefer other nodes to one that has failed a request
 _AVOID_SICK = 60  # the same for one that was silent, or has said that the cluster bypasses it
 _SPREAD_CALLS = 5  # After so many calls, a process picks a node at random.
-_SPREAD_AFTER = 1  # least seconds from its first call until then
+_SPREAD_AFTER = 5  # least seconds from its first call until then
 _SPREAD_TIMEOUT = 0.5  # most seconds that this call spends on measuring round trips
 _SPREAD_SLACK = 0.03  # seconds that a near node may need for a handshake, beyond the round trips
 _RANDOM = random.SystemRandom()  # All instances of a service may have seeded random alike.
