@@ -48,6 +48,9 @@ var clientModules = []string{
 // pythonModules adds the modules that only the Python client has.
 var pythonModules = slices.Concat(clientModules, []string{"slots", "pool"})
 
+// javaScriptModules adds the module that only the JavaScript client has.
+var javaScriptModules = slices.Concat(clientModules, []string{"waiters"})
+
 func clientSource(name string) string {
 	text, err := clientSources.ReadFile("client/" + name)
 	if err != nil {
@@ -62,7 +65,7 @@ func joinJavaScript() []byte {
 	links := regexp.MustCompile(`(?m)^(import|export|/\*\* @import) \{[^}]*\}.*\n+`)
 
 	file, _, _ := strings.Cut(clientSource("javascript/dht.js"), "\nexport ")
-	for _, name := range clientModules {
+	for _, name := range javaScriptModules {
 		code := links.ReplaceAllString(clientSource("javascript/"+name+".js"), "")
 		file += "\n// ---- " + name + " ----\n" + strings.TrimSpace(code) + "\n"
 	}

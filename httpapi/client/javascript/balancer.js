@@ -3,16 +3,16 @@
 import { awaitReachable, browserConnections, countOf, inFlight, isCrossOrigin, sendByFetch, unreachable } from "./network.js"
 import { elsewhere, getReady, isOK } from "./request.js"
 import { Control, probeAfter } from "./transport.js"
-import { afterRunning, now } from "./waiting.js"
+import { afterRunning, hungAfter, now } from "./waiting.js"
 
 /** @import { Message, Reply, Transport } from "./transport.js" */
 
 const probeTimeout = 2 // seconds after which a node that has not answered a probe is silent
-const probeInterval = 2.4 // least seconds from one probe of a node to the next
+const probeInterval = 2 // least seconds from one probe of a node to the next
 const avoidFailed = 10 // seconds for which new calls prefer other nodes to one that has failed a request
 const avoidSick = 60 // the same for one that was silent, or has said that the cluster bypasses it
 const spreadCalls = 5 // After so many calls, a table picks a node at random.
-const spreadAfter = 1 // least seconds from its first call until then
+const spreadAfter = 5 // least seconds from its first call until then
 const spreadTimeout = 0.5 // most seconds that this call spends on measuring round trips
 const spreadSlack = 0.1 // seconds for the handshakes with all nodes, beyond the round trips
 const clientPath = "/client/dht.js" // Pages of other origins may read it without a token, unlike /healthz.
@@ -56,6 +56,15 @@ class Endpoint {
 	/** The seconds for which the node has had requests, but has sent nothing. */
 	get silentFor() {
 		return now() - Math.max(this.#askedAt, this.heardAt)
+	}
+
+	/**
+	 * Reports whether the node has answered other calls since an attempt began, and still does. Its timeout then says nothing
+	 * against the node, and moving all calls to another one would cost new connections.
+	 * @param {number} begun
+	 */
+	isBusy(begun) {
+		return this.heardAt > begun && this.silentFor <= hungAfter && !this.isSick
 	}
 
 	/** Whether its last response was recent, and has said that the cluster bypasses it. */
@@ -195,6 +204,14 @@ class Balancer {
 
 		this.current = this.inOrder()[0]
 		return this.current
+	}
+
+	/**
+	 * Returns the node for one call that has timed out at busy nodes. Other calls stay where they are.
+	 * @param {string[]} tried
+	 */
+	pickOther(tried) {
+		return this.inOrder().find(node => !tried.includes(node) && this.endpoints[node].isWell) ?? this.pick(true)
 	}
 
 	/** Returns all nodes, best first. Equal ones are in the order of failover, from the current one on. */

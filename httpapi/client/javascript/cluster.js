@@ -182,7 +182,8 @@ class Cluster {
 			const headers = fieldsOf({ "DHT-Cluster": ready.cluster, "DHT-Error": "wrong_cluster" })
 			return new Answer(request, node, elsewhere, bytesOf("the node is in another cluster"), { ...unsent, headers })
 		}
-		return !ready.sent || this.#balancer.shouldLeave(endpoint) ? new Answer(request, node, 0, ready.body, unsent) : undefined
+		if (ready.sent && !this.#balancer.shouldLeave(endpoint)) return undefined
+		return Object.assign(new Answer(request, node, 0, ready.body, unsent), { isBusy: ready.isBusy })
 	}
 
 	/**

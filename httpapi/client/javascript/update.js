@@ -3,15 +3,13 @@
 import { shown, warn } from "./arguments.js"
 import { CheckFailed } from "./errors.js"
 import { foundOf } from "./lines.js"
-import { Semaphore } from "./queue.js"
+import { Semaphore, Ticket } from "./queue.js"
 import { linesRequest } from "./request.js"
-import { after, now, sleep } from "./waiting.js"
+import { after, hungAfter, now, sleep } from "./waiting.js"
 
 /** @import { Nodes } from "./nodes.js" */
 /** @import { Changes, Op, Record } from "./records.js" */
 /** @import { Table } from "./table.js" */
-
-const longestTurn = 0.5 // seconds; the function of an update may be slow, or may wait for another update
 
 /** One call of Table.update: optimistic concurrency control. */
 class Update {
@@ -122,28 +120,20 @@ class RetryTurns {
 	#ofKeys = new Map() // only the keys whose turn is taken
 
 	/**
-	 * Waits for a turn, and returns the function that ends it, or undefined if the time is over first.
+	 * Waits for a turn, and returns the function that ends it, or undefined if the time is over first. A turn also ends
+	 * after hungAfter, because the function of an update may be slow, or may wait for another update.
 	 * @param {string} key
 	 * @param {number} until
 	 * @param {AbortSignal} [signal]
 	 */
 	async take(key, until, signal) {
-		const begun = now()
 		const turn = this.#ofKeys.get(key) ?? new Semaphore(1, () => this.#ofKeys.delete(key))
 		this.#ofKeys.set(key, turn)
-		if (!turn.tryAcquire() && !(await turn.wait(until, signal))) return undefined
+		const ticket = new Ticket(signal, key)
+		if (!ticket.tryAcquire(turn) && !(await ticket.wait(turn, until))) return undefined
 
-		const waited = now() - begun
-		let hasEnded = false
-		const end = () => {
-			if (hasEnded) return
-			hasEnded = true
-			clearTimeout(timer)
-			if (signal?.aborted || now() >= until) turn.noteTimeout(waited)
-			turn.release()
-		}
-		const timer = after(longestTurn, end)
-		return end
+		ticket.stallTimer = after(hungAfter, () => ticket.releaseAll())
+		return () => ticket.end(signal?.aborted || now() >= until)
 	}
 }
 

@@ -4,6 +4,7 @@ import { TableError, Unknown } from "./errors.js"
 
 const day = 24 * 3600
 const longPoll = 50 // seconds; many proxies end a request after 60
+const hungAfter = 0.25 // seconds after which other calls stop waiting for a response or an update
 
 /** @type {WeakMap<AbortSignal, {callbacks: Set<() => void>, listener: () => void}>} */
 const listeners = new WeakMap()
@@ -134,6 +135,6 @@ const backOff = signal => sleep(0.1 + Math.random() / 5, signal)
 const pauseSince = (begun, signal) => sleep(Math.max(0, begun + 0.2 - now()), signal)
 
 export {
-	abortErrorOf, after, afterRunning, asUnknownIfAborted, backOff, day, now, pauseSince, secondsUntil, sleep, stopwatch,
-	throwIfAborted, whenAborted,
+	abortErrorOf, after, afterRunning, asUnknownIfAborted, backOff, day, hungAfter, now, pauseSince, secondsUntil, sleep,
+	stopwatch, throwIfAborted, whenAborted,
 }

@@ -7,6 +7,7 @@ import { Balancer } from "../balancer.js"
 import { CheckFailed } from "../errors.js"
 import { Queue } from "../queue.js"
 import { RetryTurns, Update } from "../update.js"
+import { now, sleep } from "../waiting.js"
 
 test("stays spread over the near nodes through a rolling restart", async t => {
 	const near = ["a", "b", "c", "d", "e", "f"]
@@ -24,14 +25,14 @@ test("stays spread over the near nodes through a rolling restart", async t => {
 	}
 
 	assert.deepEqual(new Set(await nodesAfterCalls(0)), new Set(["far"]))
-	const before = await nodesAfterCalls(2)
+	const before = await nodesAfterCalls(6)
 	assert.deepEqual(new Set(before), new Set(near))
 
 	for (const balancer of balancers) near.forEach(node => balancer.leave(node))
 
 	const shares = ["far", ...near].map(node => balancers.filter(({ current }) => current === node).length)
 	assert.ok(Math.max(...shares) < 400, String(shares))
-	assert.deepEqual(await nodesAfterCalls(63), before)
+	assert.deepEqual(await nodesAfterCalls(67), before)
 })
 
 test("fails over by distance, and spreads over the nodes that are equally far", async () => {
@@ -179,41 +180,194 @@ for (const [written, retries] of Object.entries({ hot: [1, 2, 2, 3], other: [10,
 	})
 }
 
-const getIn = (queue, path, signal, send) => queue.run({ method: "GET", path, signal }, 1, send)
-const retryIn = (turns, signal, send) => turns.take("hot", 1, signal).then(endTurn => send().finally(endTurn))
+/** Runs timers in simulated time. It returns a function that advances the time by some seconds. */
+function simulateTime(t) {
+	let ms = 0
+	Object.defineProperty(performance, "now", { value: () => ms, configurable: true })
+	t.after(() => delete performance.now)
 
-for (const [calls, { Limiter, slots, run }] of Object.entries({
-	"reads of one key": { Limiter: Queue, slots: 192, run: (queue, _, ...rest) => getIn(queue, "/db/hot", ...rest) },
-	"reads of many keys": { Limiter: Queue, slots: 256, run: (queue, name, ...rest) => getIn(queue, `/db/${name}`, ...rest) },
-	"updates": { Limiter: RetryTurns, slots: 1, run: (turns, _, ...rest) => retryIn(turns, ...rest) },
-})) {
-	for (const [ending, expected] of Object.entries({ "is aborted": "newest", "times out": "newest", "succeeds": "oldest" })) {
-		test(`sends the ${expected} of the waiting ${calls} if a call ${ending} after it left the queue`, async t => {
-			const fireUpTo = fakeTimers(t)
-			let ms = 0
-			Object.defineProperty(performance, "now", { value: () => ms, configurable: true })
-			t.after(() => delete performance.now)
+	const due = new Map() // sets of callbacks, by ms
+	const real = { setTimeout, clearTimeout }
+	t.after(() => Object.assign(globalThis, real))
+	globalThis.clearTimeout = timer => due.get(timer?.at)?.delete(timer)
+	globalThis.setTimeout = (fire, delay) => {
+		const timer = { fire, at: ms + Math.max(1, Math.round(delay)) }
+		due.set(timer.at, (due.get(timer.at) ?? new Set()).add(timer))
+		return timer
+	}
 
-			const limiter = new Limiter()
-			const controller = new AbortController()
-			const sent = []
-			const start = (name, signal) => void run(limiter, name, signal, () => new Promise(end => sent.push({ name, end })))
-			for (let i = 0; i < slots; i++) start(i)
-			start("late", controller.signal)
-			await fireUpTo(0)
-
-			ms = 900
-			start("oldest")
-			start("newest")
-			sent[0].end()
-			await fireUpTo(0)
-
-			if (ending === "is aborted") controller.abort()
-			if (ending === "times out") ms = 1000
-			sent[slots].end()
-			await fireUpTo(0)
-
-			assert.deepEqual(sent.slice(slots).map(({ name }) => name), ["late", expected])
-		})
+	return async seconds => {
+		await new Promise(setImmediate)
+		for (const end = ms + seconds * 1000; ms < end;) {
+			if (!due.has(++ms)) continue
+			for (const timer of due.get(ms)) timer.fire()
+			await new Promise(setImmediate)
+		}
 	}
 }
+
+/** Sends calls through a Queue to a simulated node, which never responds for keys that begin with "locked". */
+class Load {
+	queue = new Queue()
+	serviceTime = 0.1
+	isFrozen = false
+	sent = 0
+
+	/** Reports whether a call succeeds before its deadline. */
+	call(key, deadline, request = { method: "GET", path: `/db/${key}` }) {
+		const signal = new Deadline(deadline)
+		const signalled = { ...request, signal }
+		const send = () => new Promise((respond, fail) => {
+			this.sent++
+			signal.addEventListener("abort", fail)
+			if (key.startsWith("locked")) setTimeout(() => this.queue.noteStall(signalled), 1000)
+			else if (!this.isFrozen) setTimeout(respond, this.serviceTime * 1000)
+		})
+		return this.queue.run(signalled, 3600, send).then(() => true, () => false)
+	}
+}
+
+/** Does what AbortSignal.timeout does, in simulated time and at a fraction of the cost. */
+class Deadline extends Set {
+	aborted = false
+
+	constructor(seconds) {
+		super()
+		setTimeout(() => {
+			this.aborted = true
+			this.forEach(listener => listener())
+		}, seconds * 1000)
+	}
+
+	addEventListener(_, listener) {
+		this.add(listener)
+	}
+
+	removeEventListener(_, listener) {
+		this.delete(listener)
+	}
+}
+
+/** Runs an open loop, and returns the outcomes of the calls of its last second. */
+function offer(rate, seconds, call) {
+	const outcomes = Array.from({ length: rate * seconds }, (_, i) => sleep(i / rate).then(() => call(i)))
+	return Promise.all(outcomes.slice(-rate)).then(successesOf)
+}
+
+const successesOf = outcomes => outcomes.filter(Boolean).length
+
+// The calls normally wait for 20, 70, 70 and 72 % of their deadline. The last pool has less time left than the margin, so the
+// queue skips its calls for a while.
+for (const [workers, keys, serviceTime] of [[768, 768, 0.1], [2048, 2048, 0.1], [1536, 1, 0.1], [1280, 1280, 0.18]]) {
+	test(`gives a pool of ${workers} workers on ${keys} keys no timeouts after a stall`, async t => {
+		const advance = simulateTime(t)
+		const load = Object.assign(new Load(), { serviceTime })
+		const timeouts = []
+		async function work(_, i) {
+			while (now() < 11) if (!(await load.call(`k${i % keys}`, 1))) timeouts.push(now())
+		}
+		const pool = Promise.all(Array.from({ length: workers }, work))
+
+		await advance(2)
+		load.isFrozen = true
+		await advance(2)
+		load.isFrozen = false
+		await advance(8)
+		await pool
+
+		assert.ok(timeouts[0] > 2 && timeouts.at(-1) < 9, `calls timed out from ${timeouts[0]} to ${timeouts.at(-1)} s`)
+	})
+}
+
+for (const [serviceTime, deadline] of [[0.2, 0.5], [0.2, 0.3]]) {
+	test(`keeps its goodput in a spike of calls that need ${serviceTime} of ${deadline} s, and serves patient calls`, async t => {
+		const advance = simulateTime(t)
+		const load = Object.assign(new Load(), { serviceTime })
+		const capacity = 256 / serviceTime
+		const goodput = offer(2 * capacity, 5, i => load.call(`k${i}`, deadline))
+		await advance(1)
+		const patient = Promise.all(Array.from({ length: 100 }, (_, i) => load.call(`patient${i}`, 1)))
+		await advance(5)
+
+		assert.equal(successesOf(await patient), 100)
+		assert.ok((await goodput) > 0.9 * capacity, `${await goodput} calls succeeded in the last second`)
+	})
+}
+
+test("recovers from a stall although writes to one key are retried", async t => {
+	const advance = simulateTime(t)
+	const load = new Load() // The key's 192 places allow 1,920 calls a second.
+	const put = () => load.call("k", 1, { method: "POST", path: "/db/k" })
+	const goodput = offer(768, 8, async () => (await put()) || (await put()) || put())
+
+	await advance(1)
+	load.isFrozen = true
+	await advance(3)
+	load.isFrozen = false
+	await advance(7)
+
+	assert.equal(await goodput, 768)
+})
+
+for (const [calls, requestOf] of Object.entries({
+	reads: key => ({ method: "GET", path: `/db/${key}` }),
+	batches: key => ({ method: "POST", path: "/db", keys: [key] }),
+})) {
+	test(`lets calls pass 6000 ${calls} of 30 locked keys`, async t => {
+		const advance = simulateTime(t)
+		const load = new Load()
+		for (let i = 0; i < 6000; i++) void load.call("locked", 60, requestOf(`locked${i % 30}`))
+		await advance(3)
+
+		const other = load.call("other", 0.2, requestOf("other"))
+		await advance(0.2)
+
+		assert.ok(await other)
+	})
+}
+
+test("lets calls pass those that keep timing out on locked keys", async t => {
+	const advance = simulateTime(t)
+	const load = new Load()
+	void offer(3000, 3, i => load.call(`locked${i % 5}`, 0.25))
+	const goodput = offer(100, 2, i => load.call(`k${i}`, 0.11))
+	await advance(4)
+
+	assert.equal(await goodput, 100)
+})
+
+test("lets calls pass a request for their key that hangs", async t => {
+	const advance = simulateTime(t)
+	const load = new Load()
+	void load.call("locked", 60, { method: "POST", path: "/db/k" })
+	await advance(0.5)
+
+	const calls = Promise.all(Array.from({ length: 100 }, () => load.call("k", 0.25)))
+	await advance(0.25)
+
+	assert.equal(successesOf(await calls), 100)
+})
+
+test("sends no call that has timed out in the queue", async t => {
+	const advance = simulateTime(t)
+	const load = new Load()
+	for (let i = 0; i < 1000; i++) void load.call(`k${i}`, 0.05 + (i < 256))
+	await advance(1)
+
+	assert.equal(load.sent, 256)
+})
+
+test("skips the updates that cannot finish after their turn", async t => {
+	const advance = simulateTime(t)
+	const turns = new RetryTurns()
+	async function update() {
+		const until = now() + 0.5
+		const endTurn = await turns.take("hot", until)
+		if (endTurn) await sleep(Math.min(0.05, until - now())).finally(endTurn)
+		return now() < until - 0.001
+	}
+	const goodput = offer(60, 4, update)
+	await advance(5)
+
+	assert.ok((await goodput) >= 18, `${await goodput} of 20 possible updates succeeded in the last second`)
+})

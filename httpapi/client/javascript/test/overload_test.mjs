@@ -48,10 +48,11 @@ function stopTime(t) {
 /** Starts a node that records the keys of its requests. It holds the response if the key begins with "held". */
 async function startNode(t) {
 	const node = { keys: [], held: [] }
-	const server = createServer({ keepAliveTimeout: 0 }, ({ url }, response) => {
+	const server = createServer({ keepAliveTimeout: 0 }, ({ method, url }, response) => {
 		response.setHeader("DHT-Served-By", "a").setHeader("DHT-Cluster", "c")
 		if (url.startsWith("/db/")) node.keys.push(url.slice("/db/".length))
 		if (url.startsWith("/db/held") || node.isFrozen) node.held.push(response)
+		else if (node.isFull && method === "POST") response.writeHead(503, { "DHT-Error": "no_space" }).end()
 		else response.end("1")
 	})
 	t.after(() => server.close().closeAllConnections())
@@ -141,14 +142,14 @@ test("dials more slowly while all handshakes hang", patience, async t => {
 	assert.ok(dials.length <= 7 * firstDials, `${dials.length} dials in 5 s`)
 })
 
-test("keeps the dials of aborted calls for a second, and never sends those calls", patience, async t => {
+test("keeps the dials of aborted calls for two seconds, and never sends those calls", patience, async t => {
 	const { node, table, dials, advance } = await setUp(t)
 	await (await startPuts(t, table, "aborted", 300)).abort()
 	assert.ok(!dials[0].destroyed, "the dial ended with its call")
 
 	dials[0].finish()
 	await table.put("later", "v")
-	await advance(1000)
+	await advance(2000)
 
 	assert.deepEqual(node.keys, ["later"])
 	assert.equal(dials.filter(socket => !socket.destroyed).length, 1)
@@ -248,7 +249,7 @@ test("reuses the connection of an aborted call, and discards its response", pati
 test("closes the connection of an aborted call that gets no response", patience, async t => {
 	const { socket, advance } = await abortSentPut(t, 2)
 
-	await advance(1000)
+	await advance(2000)
 
 	assert.ok(socket.destroyed)
 })
@@ -258,7 +259,7 @@ test("closes the connection of an aborted call at once if no other call needs it
 })
 
 for (const [queue, ahead] of Object.entries({ "the pool": 0, "the table's queue": 256 })) {
-	test(`sends patient calls and then the newest after a timeout in ${queue}, but keeps a key's order`, patience, async t => {
+	test(`sends patient calls first after a timeout in ${queue}, and skips those without enough time`, patience, async t => {
 		const { node, table, dials, advance } = await setUp(t)
 		await startPuts(t, table, "held", ahead)
 		for (const socket of dials) socket.finish()
@@ -268,18 +269,19 @@ for (const [queue, ahead] of Object.entries({ "the pool": 0, "the table's queue"
 		await nextTurn()
 		await advance(100)
 		const impatient = await startPuts(t, table, "impatient")
+		calls.push(table.get("doomed1"), table.get("doomed2"))
+		await nextTurn()
 		await advance(100)
 		await impatient.abort()
-		const order = []
-		calls.push(table.get("old"), ...[1, 2, 3].map(i => table.put("same", "v").then(() => order.push(i))), table.get("new"))
+		await advance(10)
+		calls.push(table.get("old"), table.get("new"))
 		await nextTurn()
 
 		if (ahead) node.held[0].end()
 		else dials[0].finish()
 		await Promise.all(calls)
 
-		assert.deepEqual(node.keys.slice(ahead), ["patient", "new", "same", "same", "same", "old"])
-		assert.deepEqual(order, [1, 2, 3])
+		assert.deepEqual(node.keys.slice(ahead), ["patient", "old", "new", "doomed2", "doomed1"])
 	})
 }
 
@@ -299,6 +301,72 @@ for (const answersOthers of [true, false]) {
 		assert.deepEqual(second.keys, answersOthers ? [] : ["next"])
 	})
 }
+
+for (const [kind, { call, end, moved }] of Object.entries({
+	"an overdue read": { call: table => table.get("held"), end: 2, moved: ["held"] },
+	"a write that has timed out": { call: table => table.put("held", "v"), end: 4, moved: [] },
+})) {
+	test(`keeps other calls at a busy node after ${kind}`, patience, async t => {
+		const [first, second] = [await startNode(t), await startNode(t)]
+		const advance = stopTime(t)
+		const table = new Table([first.address, second.address], { timeout: 2 })
+		await table.get("other")
+		call(table).catch(() => {})
+		await until(t, () => first.held.length === 1)
+
+		for (let step = 0; step <= 5 * end; step++) {
+			await advance(125)
+			await table.get("other")
+		}
+		await until(t, () => second.keys.length >= moved.length)
+
+		assert.deepEqual(second.keys, moved)
+	})
+}
+
+for (const keys of [1, 2200]) {
+	test(`lets a read pass 2200 writes of ${keys} keys that wait for space`, patience, async t => {
+		const node = await startNode(t)
+		const advance = stopTime(t)
+		const table = new Table(node.address)
+		node.isFull = true
+		const writes = Promise.all(Array.from({ length: 2200 }, (_, i) => table.put(`k${i % keys}`, "v")))
+
+		assert.equal((await table.get("k0")).text, "1")
+
+		node.isFull = false
+		let isDone = false
+		const done = writes.finally(() => (isDone = true))
+		await table.get("k0")
+		await advance(300)
+		await until(t, () => isDone || void advance(0.01))
+		await done
+	})
+}
+
+test("serves 10,000 calls that start at once on few connections", patience, async t => {
+	const node = await startNode(t)
+	stopTime(t)
+	const dials = t.mock.method(net.Socket.prototype, "connect").mock
+	const table = new Table(node.address)
+
+	await Promise.all(Array.from({ length: 10_000 }, (_, i) => table.put(`k${i}`, "v")))
+
+	assert.equal(node.keys.length, 10_000)
+	assert.ok(dials.callCount() <= 256, `${dials.callCount()} connections`)
+})
+
+test("opens the connections for a cold burst to a distant node in two rounds", patience, async t => {
+	const { node, table, dials, advance } = await setUp(t)
+	await startPuts(t, table, "held", 64)
+
+	for (let round = 0, finished = 0; round < 2; round++) {
+		await advance(99.5) // two round trips of 50 ms
+		for (const end = dials.length; finished < end; finished++) dials[finished].finish()
+	}
+
+	await until(t, () => node.held.length >= 58)
+})
 
 test("starts only one new lookup when many callers give up the same one", patience, async t => {
 	const nodes = [await startNode(t), await startNode(t)]

@@ -8,6 +8,7 @@ import { getEventListeners, once } from "node:events"
 import { readFileSync, writeFileSync } from "node:fs"
 import http, { createServer } from "node:http"
 import { createServer as createSecureServer } from "node:https"
+import net from "node:net"
 import { test } from "node:test"
 import { setImmediate as nextTurn } from "node:timers/promises"
 import tls from "node:tls"
@@ -50,6 +51,35 @@ test("shares one connection between calls and tables, and leaves no listener", p
 	assert.equal(node.sockets.length, 1)
 	assert.deepEqual(getEventListeners(signal, "abort"), [])
 })
+
+// nock 15 and msw 3 replace addRequest, and intercept only the sockets that are opened afterwards.
+for (const state of ["idle", "in use"]) {
+	test(`sends no mocked write on a connection that was ${state} when the mock started`, patience, async t => {
+		const node = await startNode(t)
+		const mock = await startNode(t)
+		const table = new Table(node.address)
+		await table.get("k")
+		const earlier = state === "in use" && table.get("k")
+		await nextTurn()
+
+		const { connect } = net
+		let finishDial
+		t.mock.method(http.Agent.prototype, "addRequest")
+		t.mock.method(net, "connect", () => {
+			const socket = new net.Socket()
+			finishDial = () => socket.connect(mock.server.address())
+			return earlier ? socket : connect(mock.server.address())
+		})
+		const paths = []
+		node.server.on("request", ({ url }) => paths.push(url))
+		const write = table.put("mocked", "v")
+		await earlier
+		if (earlier) finishDial()
+		await write
+
+		assert.deepEqual([paths.includes("/db/mocked"), mock.sockets.length], [false, 1])
+	})
+}
 
 test("holds up no exit", patience, async t => {
 	const node = await startNode(t)
