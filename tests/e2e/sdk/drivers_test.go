@@ -118,7 +118,10 @@ func (d *driver) deliver(line []byte) {
 // start calls a method without waiting for a result.
 func (d *driver) start(t *testing.T, dst target, name string, with args) *call {
 	t.Helper()
-	const results = 10_000 // so that deliver does not block on a call that nobody reads
+	results := 10_000 // so that deliver does not block on a call that nobody reads
+	if name == "get" || name == "put" || name == "batch" {
+		results = 2 // a result and the end; a test makes thousands of these calls
+	}
 	d.mu.Lock()
 	c := &call{name, d, len(d.calls), make(chan driverLine, results)}
 	d.calls = append(d.calls, c)

@@ -37,6 +37,8 @@ type fakeCluster struct {
 	ignoresKeys bool     // ignore unsupported idempotency keys instead of rejecting them
 	spreads     bool     // node b may report ready while node a is healthy
 	closed      chan struct{}
+	unblocked   chan struct{} // closed by unblock; see serveUnscripted
+	unblock     func()
 
 	faults
 }
@@ -51,7 +53,8 @@ func newFakeCluster(t *testing.T, script ...string) *fakeCluster {
 
 func newFakeClusterAt(t *testing.T, level int, script ...string) *fakeCluster {
 	t.Helper()
-	f := &fakeCluster{script: script, level: level, closed: make(chan struct{})}
+	f := &fakeCluster{script: script, level: level, closed: make(chan struct{}), unblocked: make(chan struct{})}
+	f.unblock = sync.OnceFunc(func() { close(f.unblocked) })
 	for _, name := range []string{"a", "b"} {
 		server := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { f.serve(name, w, r) }))
 		server.Config.SetKeepAlivesEnabled(false) // or Go's transport would itself retry reads on a reused connection
@@ -78,6 +81,7 @@ func (f *fakeCluster) serve(name string, w http.ResponseWriter, r *http.Request)
 		w.WriteHeader(http.StatusMisdirectedRequest)
 	case f.rejectsIdempotencyKey(r):
 		w.WriteHeader(http.StatusBadRequest)
+	case f.serveUnscripted(name, w, r, string(body)):
 	default:
 		line := f.next(name, r, string(body))
 		f.respond(w, r, f.applyFaultMarkers(name, line))

@@ -14,6 +14,8 @@ type faults struct {
 	slowNodes    string // names of the nodes that report being bypassed as slow
 	probes       int    // requests for /healthz
 	sentToFrozen int    // key requests sent to a node that was already frozen
+	blocked      int    // requests for a locked key, and writes without space
+	othersAt     string // the node of each read of the key "other"
 	atNextWrite  func()
 
 	hidesRing        bool // requests for the ring hang

@@ -192,6 +192,7 @@ var outageRules = []outageRule{
 var outageCalls = map[string]args{
 	"get":    {"key": "k"},
 	"put":    {"key": "k", "value": "v"},
+	"delete": {"key": "k"},
 	"add":    {"key": "k", "by": 1},
 	"renew":  {"key": "k", "ttl": 60, "version": 7},
 	"wait":   {"key": "k", "seen": nil},
@@ -204,6 +205,17 @@ var outageCalls = map[string]args{
 	"lock/once":   {"key": "k", "ttl": 3600, "wait": 0},
 	"renew/blind": {"key": "k", "ttl": 60},
 	"put/waiting": {"key": "k", "value": "v", "absent": true, "wait": 30},
+
+	// See serveUnscripted.
+	"get/other":    {"key": "other"},
+	"get/full":     {"key": "full"},
+	"put/full":     {"key": "full", "value": "v"},
+	"get/locked1":  {"key": "locked1"},
+	"get/locked2":  {"key": "locked2"},
+	"get/locked3":  {"key": "locked3"},
+	"put/locked1":  {"key": "locked1", "value": "v"},
+	"put/locked2":  {"key": "locked2", "value": "v"},
+	"batch/locked": {"operations": []args{{"op": "get", "key": "locked1"}}},
 }
 
 // TestSDKFollowsFailoverRules checks every client against outageRules. The cases mostly wait for timers, so they run
@@ -225,7 +237,7 @@ func TestSDKFollowsFailoverRules(t *testing.T) {
 
 func (r *outageRule) check(t *testing.T, d *driver) {
 	nodes := newFakeClusterAt(t, cmp.Or(r.level, 5), strings.Split(r.script, "|")...)
-	o := outage{t, d, nodes, target{Nodes: nodes.nodes, Timeout: r.timeout}}
+	o := outage{t: t, driver: d, nodes: nodes, dst: target{Nodes: nodes.nodes, Timeout: r.timeout}}
 	if r.alone {
 		o.dst.Nodes = nodes.nodes[:1]
 	}
@@ -245,6 +257,7 @@ type outage struct {
 	driver *driver
 	nodes  *fakeCluster
 	dst    target
+	crowd  []*call
 }
 
 // step executes one of these:
@@ -269,6 +282,9 @@ type outage struct {
 //	probed            the client has sent a probe
 //	spared            it has sent no call to a node that was already frozen
 //	spread            some new client moves to b
+//	crowd CALLS       it makes hundreds of these calls, which cannot finish yet
+//	unblock           they are still waiting, and now succeed
+//	bustle STEP       during that call's step, it keeps reading another key from a
 func (o *outage) step(step string) {
 	var seen faults
 	o.nodes.locked(func() { seen = o.nodes.faults })
@@ -316,15 +332,24 @@ func (o *outage) step(step string) {
 		}
 	case "spread":
 		o.spread()
+	case "crowd":
+		o.startCrowd(strings.Fields(rest))
+	case "unblock":
+		o.unblockCrowd()
+	case "bustle":
+		o.bustle(rest)
 	default:
 		o.call(verb, rest)
 	}
 }
 
 func (o *outage) call(name, outcome string) {
-	how, want, _ := strings.Cut(outcome, " ")
 	method, _, _ := strings.Cut(name, "/")
-	c := o.driver.start(o.t, o.dst, method, outageCalls[name])
+	o.expect(o.driver.start(o.t, o.dst, method, outageCalls[name]), outcome)
+}
+
+func (o *outage) expect(c *call, outcome string) {
+	how, want, _ := strings.Cut(outcome, " ")
 	result, end := c.next(o.t)
 	for ; result != ""; result, end = c.next(o.t) {
 		if how == "shows" && strings.Contains(result, want) {
@@ -333,7 +358,7 @@ func (o *outage) call(name, outcome string) {
 	}
 
 	if kind, _, _ := strings.Cut(end, ":"); kind != want {
-		o.t.Fatalf("%s %s: it has ended with %q, after the requests %s", name, outcome, end, o.nodes.methods())
+		o.t.Fatalf("%s %s: it has ended with %q, after the requests %s", c.name, outcome, end, o.nodes.methods())
 	}
 }
 
