@@ -73,6 +73,7 @@ func (p *proxy) documented(t *testing.T) string {
 type tcpRelay struct {
 	net.Listener
 	node     string
+	accepted atomic.Int32 // count of connections
 	cuts     atomic.Int32 // count of requests for /db/cut
 	prefaces atomic.Int32
 	merged   atomic.Int64 // bytes that clients have sent after a preface
@@ -93,6 +94,7 @@ func startRelay(t *testing.T, node string) *tcpRelay {
 			if err != nil {
 				return
 			}
+			l.accepted.Add(1)
 			go l.relay(c)
 		}
 	}()

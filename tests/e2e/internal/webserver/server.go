@@ -66,6 +66,13 @@ var (
 	}
 )
 
+// NginxWith returns Nginx with the given top-level directives, which must include the events block.
+func NginxWith(directives string) Server {
+	s := Nginx
+	s.template = strings.Replace(s.template, "events {}", directives, 1)
+	return s
+}
+
 // Start runs the proxy until the test ends, and returns its address. In the settings, 10.0.0.1:9876 stands for
 // the node.
 func (s Server) Start(t *testing.T, settings, node string) string {
