@@ -78,8 +78,8 @@
 //   - coordinator: the node that received the request. It stores nothing.
 //   - attempt: one try by the coordinator to execute a transaction.
 //   - step: a message of an attempt to a primary.
-//   - anchor: the transaction's lowest key. The primary of the anchor's partition (the home partition) decides whether
-//     the transaction commits.
+//   - anchor: the one key that a transaction does not lock, which is its lowest or a contended one. The primary of the
+//     anchor's partition (the home partition) decides whether the transaction commits.
 //   - intent: a stored lock on a key, with the write that takes effect if its attempt commits. Resolving an intent
 //     applies or discards that write.
 //   - receipt: the stored decision, like CockroachDB's transaction record. With an idempotency key it also holds the

@@ -20,7 +20,7 @@
 //	blocked on                                         reported by
 //	a locked key, a failover, replicas, a paused cut   the router, between two attempts
 //	an unresponsive primary                            the router, during the call
-//	other transactions on the same keys                Turns
+//	other transactions on the same keys                Contention
 //	the pacer, which throttles background work         the host
 //	its own stalled or very slow client                the Budget, which samples the Conn
 //

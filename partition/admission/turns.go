@@ -2,199 +2,248 @@ package admission
 
 import (
 	"context"
+	"errors"
 	"slices"
-	"sync"
 	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"pipelinedht/partition/latency"
 )
 
+// Turns
+//
+// A transaction that finds a key locked releases some of its own locks, and writes them again later. The more
+// transactions overlap, the more each one costs, so without a limit a backlog may never drain.
+//
+// Large transactions with overlapping keys therefore form a group, and take turns. The best number of turns depends on
+// the keys, so it adapts like a congestion window: a wasteful transaction halves the group's limit, and any other raises
+// it by one if transactions are queued.
+//
+// A single transaction can connect two workloads into one group, and groups never split. So a transaction needs no turn
+// while its own keys have no backlog (turn.isUnopposed), however long its group's queue is.
+
 const (
+	// minLocksForTurn is the number of locks from which a transaction waits for its turn. An attempt with n locks
+	// releases at most n(n-1)/2 because of conflicts, so a smaller one cannot cost much more than it normally does.
+	minLocksForTurn = 4
 	// initialTurns is the limit of a group that has been idle. It is low, because a backlog arrives all at once after a
 	// stall, long before its first transaction reports any waste.
 	initialTurns = 4
 	// maxTurn is the time after which a transaction loses its turn, and continues without one. It may be waiting for
 	// an unresponsive primary that the queued transactions do not need.
 	maxTurn = time.Second
-	// oldestEvery is how often the oldest transaction gets the turn while the newest are preferred, so that one with a
-	// long deadline does not starve.
-	oldestEvery = 4
 )
-
-// Turns limits how many transactions with overlapping keys run at once.
-//
-// A transaction that finds a key locked releases some of its own locks, and writes them again later. The more
-// transactions overlap, the more each one costs, so without a limit a backlog may never drain.
-//
-// A transaction needs a turn only if it shares a key with another that is running or queued here. The best number of
-// turns depends on the keys, so it adapts like a congestion window: a wasteful transaction halves the limit, and any
-// other raises it by one if transactions are queued.
-//
-// Each group of overlapping transactions has its own limit and queue, so that a backlog on a hot or stuck key does not
-// delay transactions that overlap only on other keys.
-//
-// The zero value is ready to use, and is safe for concurrent use.
-type Turns struct {
-	mu   sync.Mutex
-	keys map[uint64]keyUse // by the key's hash
-}
-
-type keyUse struct {
-	users int        // running and queued transactions with the key
-	group *turnGroup // the group of the newest of them
-}
 
 // turnGroup is a set of transactions that are connected by shared keys. A transaction that overlaps with several groups
 // joins the largest, so groups that compete for the same keys soon become one.
 type turnGroup struct {
-	members int
+	members int // running and queued
+	queued  int // 0 if taken < limit
 	limit   int
 	taken   int
-	queue   []*turn // oldest first; empty if taken < limit
 
-	// isTimingOut is set from when a queued transaction gives up until the queue is empty. The newest then go first,
-	// because each would otherwise start just before its deadline, when its client has already sent duplicates.
-	isTimingOut bool
-	grants      int
+	// runTime is the moving average of how long a member runs.
+	runTime time.Duration
+	// patience is how long the last member that gave up had waited. It stands in for the clients' timeouts, which a node
+	// does not know. It is 0 if none has given up since the queue was empty.
+	patience time.Duration
 }
 
-// turn is one transaction's entry in a Turns.
+// turn is the state of a transaction that is queued or running.
 type turn struct {
-	hashes  []uint64
+	keys    []*keyUse // all except the anchor
 	group   *turnGroup
-	granted chan struct{} // nil if the transaction needs no turn
-	expiry  *time.Timer   // non-nil while the turn counts in group.taken
+	since   time.Time     // when the transaction was queued, and later when it started
+	started chan struct{} // closed when isRunning is set
+	expiry  *time.Timer   // non-nil while the transaction counts in group.taken
+
+	isRunning bool
+	wasShed   bool
 }
 
-// Await blocks until a transaction may lock keys, or returns the cause of ctx. The transaction must not hold any lock
-// yet, and must call end exactly once. A queued transaction counts as Waiting, so the error may also be ErrShed.
-func (ts *Turns) Await(ctx context.Context, keys [][]byte) (end func(wasWasteful bool), err error) {
-	t := &turn{hashes: make([]uint64, len(keys))}
-	for i, key := range keys {
-		t.hashes[i] = xxhash.Sum64(key)
-	}
-	end = func(wasWasteful bool) { ts.leave(t, wasWasteful) }
-	if mayRun := ts.enter(t); mayRun {
-		return end, nil
+// NeedsTurn reports whether the transaction is large enough that it must call AwaitTurn.
+func (t *Contender) NeedsTurn() bool { return len(t.keys)-1 >= minLocksForTurn }
+
+// AwaitTurn blocks until the transaction may lock all its keys except the one at index anchor, or returns the cause of
+// ctx. The transaction must not hold any lock yet. While it is queued it counts as Waiting, so the error may also be
+// ErrShed.
+func (t *Contender) AwaitTurn(ctx context.Context, anchor int) error {
+	t.turn = &turn{keys: slices.Concat(t.keys[:anchor], t.keys[anchor+1:]), started: make(chan struct{})}
+	if hasStarted := t.contention.enqueue(t.turn); hasStarted {
+		return nil
 	}
 
 	defer latency.Record(ctx, latency.Cause{What: "other transactions on the same keys"}, time.Now())
 	ctx, endWait := Waiting(ctx)
 	defer endWait()
 	select {
-	case <-t.granted:
-		return end, nil
+	case <-t.turn.started:
+		return nil
 	case <-ctx.Done():
-		end(false)
-		return nil, context.Cause(ctx)
+		t.turn.wasShed = errors.Is(context.Cause(ctx), ErrShed)
+		return context.Cause(ctx)
 	}
 }
 
-// enter registers the keys of t, and queues t unless it may run at once.
-func (ts *Turns) enter(t *turn) (mayRun bool) {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	if ts.keys == nil {
-		ts.keys = make(map[uint64]keyUse)
-	}
+// enqueue adds t to its group and to the queue, and starts it if possible.
+func (c *Contention) enqueue(t *turn) (hasStarted bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	g := ts.groupForLocked(t.hashes)
-	g.members++
-	t.group = g
-	for _, hash := range t.hashes {
-		ts.keys[hash] = keyUse{users: ts.keys[hash].users + 1, group: g}
+	g := new(turnGroup)
+	for _, key := range t.keys {
+		if key.group != nil && key.group.members > g.members {
+			g = key.group
+		}
 	}
-	if g.members == 1 {
-		return true
+	for _, key := range t.keys {
+		key.queued = append(key.queued, t)
+		key.group = g
 	}
 
 	if g.taken == 0 {
 		g.limit = initialTurns
 	}
-	t.granted = make(chan struct{})
-	g.queue = append(g.queue, t)
-	ts.grantLocked(g)
-	return t.expiry != nil
+	g.members++
+	g.queued++
+	t.group = g
+	t.since = time.Now()
+	if !c.tryStartLocked(t) {
+		c.queue = append(c.queue, t)
+	}
+	return t.isRunning
 }
 
-// groupForLocked returns the largest group that uses any of the keys, or a new group.
-func (ts *Turns) groupForLocked(hashes []uint64) *turnGroup {
-	largest := new(turnGroup)
-	for _, hash := range hashes {
-		if use, ok := ts.keys[hash]; ok && use.group.members > largest.members {
-			largest = use.group
-		}
-	}
-	return largest
-}
-
-// leave removes t, whether it is queued or running.
-func (ts *Turns) leave(t *turn, wasWasteful bool) {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	for _, hash := range t.hashes {
-		use := ts.keys[hash]
-		use.users--
-		if use.users == 0 {
-			delete(ts.keys, hash)
-		} else {
-			ts.keys[hash] = use
-		}
-	}
-
+// endTurnLocked removes t, whether it is queued or running, and starts the transactions that were waiting for that.
+func (c *Contention) endTurnLocked(t *turn, wasWasteful bool) {
 	g := t.group
 	g.members--
-	if place := slices.Index(g.queue, t); place >= 0 {
-		g.isTimingOut = true
-		g.dequeueLocked(place)
+	if !t.isRunning {
+		if !t.wasShed {
+			g.patience = time.Since(t.since)
+		}
+		t.dequeue()
+		c.queue = slices.DeleteFunc(c.queue, func(queued *turn) bool { return queued == t })
+	}
+	for _, key := range t.keys {
+		if t.isRunning {
+			key.running--
+		}
+		if key.running == 0 && len(key.queued) == 0 {
+			key.group = nil
+		}
 	}
 
+	if t.isRunning {
+		t.finish(wasWasteful)
+	}
+	c.startQueuedLocked()
+}
+
+// finish adapts the group to the outcome of a transaction that has run, and frees its turn.
+func (t *turn) finish(wasWasteful bool) {
+	g := t.group
+	g.runTime += (time.Since(t.since) - g.runTime) / 4
 	switch {
 	case wasWasteful:
 		g.limit = max(g.limit/2, 1)
-	case t.expiry != nil && len(g.queue) > 0:
+	case t.expiry != nil && g.queued > 0:
 		g.limit++
 	}
-	ts.revokeLocked(t)
+	t.giveBack()
 }
 
-// revokeLocked passes on the turn of t, if t has one.
-func (ts *Turns) revokeLocked(t *turn) {
-	if t.expiry == nil {
-		return
-	}
-	t.expiry.Stop()
-	t.expiry = nil
-	t.group.taken--
-	ts.grantLocked(t.group)
-}
-
-func (g *turnGroup) dequeueLocked(place int) *turn {
-	t := g.queue[place]
-	g.queue = slices.Delete(g.queue, place, place+1)
-	if len(g.queue) == 0 {
-		g.isTimingOut = false
-	}
-	return t
-}
-
-func (ts *Turns) grantLocked(g *turnGroup) {
-	for len(g.queue) > 0 && g.taken < g.limit {
-		g.grants++
-		place := 0
-		if g.isTimingOut && g.grants%oldestEvery != 0 {
-			place = len(g.queue) - 1
+// startQueuedLocked starts all queued transactions that may run. It follows the clients' queue rule
+// (docs/internals/overload.md): oldest first, except for those that would time out while they run. Each of these would
+// otherwise start just before its deadline, so that a backlog would never produce a response in time. They go last,
+// newest first.
+func (c *Contention) startQueuedLocked() {
+	now := time.Now()
+	for _, t := range c.queue {
+		if !t.isAboutToTimeOut(now) {
+			c.tryStartLocked(t)
 		}
+	}
+	for _, t := range slices.Backward(c.queue) {
+		if t.isAboutToTimeOut(now) {
+			c.tryStartLocked(t)
+		}
+	}
+	c.queue = slices.DeleteFunc(c.queue, func(t *turn) bool { return t.isRunning })
+}
 
-		t := g.dequeueLocked(place)
+// isAboutToTimeOut reports whether t is queued, and its client will probably give up before t could finish. A
+// transaction that has waited twice as long as the last one to give up evidently has a longer timeout.
+func (t *turn) isAboutToTimeOut(now time.Time) bool {
+	g := t.group
+	margin := min(2*g.runTime, g.patience/2)
+	waited := now.Sub(t.since)
+	return !t.isRunning && waited > g.patience-margin && waited < 2*g.patience
+}
+
+// tryStartLocked starts a queued transaction if it needs no turn, or a turn is free.
+func (c *Contention) tryStartLocked(t *turn) (hasStarted bool) {
+	g := t.group
+	if !t.isUnopposed() {
+		if g.taken >= g.limit {
+			return false
+		}
 		g.taken++
 		t.expiry = time.AfterFunc(maxTurn, func() {
-			ts.mu.Lock()
-			defer ts.mu.Unlock()
-			ts.revokeLocked(t)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			t.giveBack()
+			c.startQueuedLocked()
 		})
-		close(t.granted)
+	}
+
+	for _, key := range t.keys {
+		key.running++
+	}
+	t.dequeue()
+	t.isRunning = true
+	t.since = time.Now()
+	close(t.started)
+	return true
+}
+
+// isUnopposed reports whether a queued transaction shares its keys with no running transaction, and with at most one that
+// is queued ahead of it. That one may be waiting for a backlog on other keys. Overtaking more would let a large part of
+// a backlog run at once, and conflict with the transactions of other coordinators.
+func (t *turn) isUnopposed() bool {
+	var ahead *turn
+	for _, key := range t.keys {
+		if key.running > 0 {
+			return false
+		}
+		for _, other := range key.queued {
+			if other == t {
+				break
+			}
+			if ahead != nil && other != ahead {
+				return false
+			}
+			ahead = other
+		}
+	}
+	return true
+}
+
+// giveBack frees the turn that t has taken, if any.
+func (t *turn) giveBack() {
+	if t.expiry != nil {
+		t.expiry.Stop()
+		t.expiry = nil
+		t.group.taken--
+	}
+}
+
+// dequeue removes t from the queues of its keys and its group.
+func (t *turn) dequeue() {
+	for _, key := range t.keys {
+		key.queued = slices.DeleteFunc(key.queued, func(queued *turn) bool { return queued == t })
+	}
+	t.group.queued--
+	if t.group.queued == 0 {
+		t.group.patience = 0
 	}
 }

@@ -5,14 +5,16 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 )
 
-// contest numbers the transactions at a Turns in their order of arrival.
+// contest numbers the transactions at a Contention in their order of arrival.
 type contest struct {
-	Turns
+	Contention
 	t       *testing.T
 	cancels []context.CancelFunc
 	starts  chan started
@@ -42,9 +44,12 @@ func (c *contest) arrive(keys string) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	c.cancels = append(c.cancels, cancel)
 	go func() {
-		if end, err := c.Await(ctx, bytes.Fields([]byte(keys))); err == nil {
-			c.starts <- started{number, end}
+		contender := c.Join(bytes.Fields([]byte("anchor " + keys)))
+		if err := contender.AwaitTurn(ctx, 0); err != nil {
+			contender.Leave(false)
+			return
 		}
+		c.starts <- started{number, contender.Leave}
 	}()
 	synctest.Wait()
 }
@@ -88,15 +93,81 @@ func TestTurnsGrowUntilTransactionIsWasteful(t *testing.T) {
 	})
 }
 
-func TestTurnsPreferNewestAfterTimeoutWithoutStarvingOldest(t *testing.T) {
+// finishAndExpect ends a running transaction without changing the number of turns, which must be one.
+func (c *contest) finishAndExpect(number int, want ...int) {
+	c.t.Helper()
+	c.ends[number](true)
+	c.expectStarts(want...)
+}
+
+func TestTurnsSkipTransactionsThatWouldTimeOut(t *testing.T) {
+	const timeout = 200 * time.Millisecond
 	runContest(t, func(c *contest) {
+		time.Sleep(timeout / 2)
+		c.arrive("shared")
+		c.arrive("shared")
+		time.Sleep(timeout / 2)
+		c.arrive("shared")
+		c.arrive("shared")
 		c.cancels[5]()
 		c.expectStarts()
 
-		c.ends[1](false)
-		c.expectStarts(10, 11)
-		c.ends[2](false)
-		c.expectStarts(6, 9)
+		c.finishAndExpect(1)
+		c.finishAndExpect(2)
+		c.finishAndExpect(3)
+		c.finishAndExpect(4, 12) // the oldest with enough time left
+		c.finishAndExpect(12, 13)
+		c.finishAndExpect(13, 14)
+		c.finishAndExpect(14, 15)
+		c.finishAndExpect(15, 11) // none has enough time, so the newest
+
+		time.Sleep(timeout)
+		c.arrive("shared")
+		c.finishAndExpect(11, 6) // it has outlasted the timeout by far, so it has a longer one
+	})
+}
+
+// The workers' normal wait is 70 % of their timeout. A queue that prefers the newest after a timeout would keep starving
+// some of them, and their timeouts would keep that order in force.
+func TestFixedPoolOfWorkersStopsTimingOutAfterStall(t *testing.T) {
+	const workers, runTime, timeout = 70, 5 * time.Millisecond, 500 * time.Millisecond
+	const stallAt, stall, recoveredAt, end = 2 * time.Second, 900 * time.Millisecond, 5 * time.Second, 8 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		var contention Contention
+		var pool sync.WaitGroup
+		var during, after atomic.Int32
+		start := time.Now()
+		work := func() {
+			contender := contention.Join(bytes.Fields([]byte("anchor shared")))
+			defer contender.Leave(true) // which keeps the limit at one turn
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+
+			err := contender.AwaitTurn(ctx, 0)
+			switch now := time.Since(start); {
+			case err != nil && now < recoveredAt:
+				during.Add(1)
+			case err != nil:
+				after.Add(1)
+			case now >= stallAt && now < stallAt+stall:
+				time.Sleep(stallAt + stall - now)
+			default:
+				time.Sleep(runTime)
+			}
+		}
+
+		for range workers {
+			pool.Go(func() {
+				for time.Since(start) < end {
+					work()
+				}
+			})
+		}
+		pool.Wait()
+
+		if during.Load() == 0 || after.Load() > 0 {
+			t.Errorf("%d calls timed out around the stall and %d long after it, want some and none", during.Load(), after.Load())
+		}
 	})
 }
 
@@ -118,6 +189,36 @@ func TestTransactionQueuesOnlyInLargestGroupThatItOverlaps(t *testing.T) {
 
 		c.arrive("a shared b")
 		c.expectStarts()
+	})
+}
+
+func TestTransactionThatSpansTwoWorkloadsDoesNotTieThemTogether(t *testing.T) {
+	runContest(t, func(c *contest) {
+		c.arrive("a")
+		c.arrive("a shared")
+		c.arrive("a")
+		c.arrive("a")
+		c.expectStarts(12)
+
+		c.ends[12](false)
+		c.expectStarts(14)
+		c.ends[14](false)
+		c.expectStarts(15)
+		c.ends[15](false)
+		c.arrive("a")
+		c.expectStarts(16)
+	})
+}
+
+func TestTransactionDoesNotOvertakeBacklogOnItsOwnKeys(t *testing.T) {
+	runContest(t, func(c *contest) {
+		c.arrive("a shared")
+		c.arrive("b shared")
+		c.arrive("a b")
+		c.expectStarts()
+
+		c.cancels[12]()
+		c.expectStarts(14)
 	})
 }
 

@@ -72,6 +72,8 @@ type Config struct {
 	// AfterRead, if not nil, is called after a request has read its key from the store. Simulations use it to inject
 	// delays.
 	AfterRead func()
+	// ChooseAnchor is nil outside simulations: see router.Config.
+	ChooseAnchor func(keys int) int
 	// CompareEvery is for tests. If it is not 0, replicas are compared this often, and not daily.
 	CompareEvery time.Duration
 	// IsBackedUp reports whether the cluster gets incremental backups, for which replicas keep change journals. It must

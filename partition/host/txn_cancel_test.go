@@ -14,7 +14,7 @@ import (
 	"pipelinedht/partition/txn"
 )
 
-// hotKey sorts after the other keys of its transactions, so each of them has to lock it.
+// hotKey sorts after the other keys of its transactions, so a transaction locks it unless others want it too.
 const hotKey = "stock/tea"
 
 func newOrder(key, stock string) *txn.Request {
@@ -40,13 +40,18 @@ func orderHedged(h *Host, key string, copies *sync.WaitGroup) (succeeded bool) {
 	return ctx.Err() == context.Canceled
 }
 
-// The hot key can keep up with the orders, but not with all the hedged duplicates that a disk stall causes.
+// A hot key that is locked can keep up with the orders, but not with all the hedged duplicates that a disk stall causes.
 func TestTransactionsOnHotKeySucceedAgainAfterDiskStall(t *testing.T) {
+	t.Run("the hot key is locked", func(t *testing.T) { testOrdersAfterDiskStall(t, func(int) int { return 0 }) })
+	t.Run("the hot key decides", func(t *testing.T) { testOrdersAfterDiskStall(t, nil) })
+}
+
+func testOrdersAfterDiskStall(t *testing.T, chooseAnchor func(keys int) int) {
 	synctest.Test(t, func(t *testing.T) {
 		const programs, orders, interval = 30, 12, 800 * time.Millisecond
 		const fsync, stall = 12 * time.Millisecond, 900 * time.Millisecond
 		d := newDisk(0)
-		h, closeAll := openOn(t, d, func(c *Config) { c.Timeout = txn.Timeout })
+		h, closeAll := openOn(t, d, func(c *Config) { c.Timeout, c.ChooseAnchor = txn.Timeout, chooseAnchor })
 		defer closeAll()
 		slowDown(t, h, d, fsync)
 

@@ -127,7 +127,7 @@ func (ex *executor) readForStep(s *txn.Step) (lookups replica.StepLookups, err e
 		lookups.Key, err = ex.readForWrite(s.Partition, op)
 	}
 
-	if err == nil && s.HasReceipt() {
+	if err == nil && s.LooksUpReceipt() {
 		lookups.Receipt, err = ex.readValue(s.Partition, s.Attempt.Receipt.ReceiptKey(), math.MaxInt)
 	}
 	return lookups, err

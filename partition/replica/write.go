@@ -277,8 +277,8 @@ func (p *primary) checkReplicas(op *partition.Op, lookup *Lookup) error {
 	return nil
 }
 
-// accept assigns IDs to entries, appends them to the log and starts replicating them. w waits for the last entry. Two
-// entries must be a pair, a user key followed by a hidden key, which every replica stores atomically (see
+// accept assigns IDs to entries, appends them to the log and starts replicating them. w waits for the last entry. A
+// replica stores two entries atomically only if they form a pair, a user key followed by a hidden key (see
 // logTail.unit).
 func (p *primary) accept(w waiter, entries ...partition.Entry) {
 	for i := range entries {

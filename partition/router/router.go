@@ -33,7 +33,7 @@ type Net interface {
 	Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error)
 }
 
-// Config configures a Router. All fields except FeedBytes are required.
+// Config configures a Router. All fields except FeedBytes and ChooseAnchor are required.
 type Config struct {
 	Self        partition.NodeID
 	Incarnation partition.Incarnation
@@ -55,6 +55,9 @@ type Config struct {
 	TTLClock         func() (partition.Time, error)
 	Logger           *slog.Logger
 	FeedBytes        int // size of a changefeed's queue; 0 means changefeedBufferBytes
+	// ChooseAnchor, if not nil, replaces the choice of a transaction's anchor by contention. Simulations use it to choose
+	// at random. It returns a number in [0, keys).
+	ChooseAnchor func(keys int) int
 }
 
 // Router routes the requests of one node in one cluster. It is safe for concurrent use.

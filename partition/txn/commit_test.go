@@ -60,10 +60,10 @@ func TestTransactionWithIdempotencyKeyCommitsAtMostOnce(t *testing.T) {
 			expect("lock b1"), expect("decide a1", found(9)), expect("release b1"), expect("commit b9"),
 		}},
 		{name: "a repeat needs no space", keys: "ab", idempotencyKey: "k", want: "committed before 7 8", rounds: []round{
-			expect("lock b1", noSpace), expect("abort 1", found(9)), expect("commit b9"),
+			expect("lock b1", noSpace), expect("abort a1", found(9)), expect("commit b9"),
 		}},
 		{name: "no space is final", keys: "ab", idempotencyKey: "k", err: partition.ErrNoSpace, rounds: []round{
-			expect("lock b1", noSpace), expect("abort 1", status(Aborted)),
+			expect("lock b1", noSpace), expect("abort a1", status(Aborted)),
 		}},
 		{name: "the idempotency key is of another request", keys: "ab", idempotencyKey: "k", err: ErrIdempotencyKeyReused, rounds: []round{
 			expect("lock b1"), expect("decide a1", foundOtherRequest), expect("release b1"),

@@ -63,6 +63,20 @@ func TestNewerIntentAndReceiptFieldsHaveStableEncoding(t *testing.T) {
 	checkStored(t, "03028407"+"03ac02"+"00"+"0104"+"01"+"0800000000"+"1000000000", receipt, receipt.Value(), ReceiptOf)
 }
 
+func TestFieldsOfMovedAnchorsHaveStableEncoding(t *testing.T) {
+	const attempt = "03028407" + "1030313233343536373839616263646566" + "808080808020" + "4dbc0526"
+	yielding := Intent{Attempt: sampleAttempt, Write: sampleIntent.Write, Yields: true}
+	checkStored(t, attempt+"0105ac0205036e6577", yielding, yielding.Value(), IntentOf)
+	guarding := Intent{Attempt: sampleAttempt, Write: sampleIntent.Write, Yields: true, GuardsReceipt: true}
+	checkStored(t, attempt+"010dac0205036e6577", guarding, guarding.Value(), IntentOf)
+
+	receipt := Receipt{
+		Attempt: sampleID, Committed: true, DecidedAt: 300, AnchorRank: 1, Fingerprint: 0x0101, Partitions: []partition.ID{4},
+		Prepared: []Result{{Value: []byte{}}}, Anchor: Result{Value: []byte{}},
+	}
+	checkStored(t, "03028407"+"07ac0201"+"8102"+"0104"+"01"+"0000000000"+"0000000000", receipt, receipt.Value(), ReceiptOf)
+}
+
 func checkStored[T any](t *testing.T, stored string, want T, encoded []byte, decode func([]byte) (T, error)) {
 	t.Helper()
 	if got := hex.EncodeToString(encoded); got != stored {

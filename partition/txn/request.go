@@ -87,6 +87,11 @@ func (r *Request) Level() partition.Level {
 	return partition.TxnLevel
 }
 
+// LowestKey returns the key that sorts first among the request's keys.
+func (r *Request) LowestKey() []byte {
+	return slices.MinFunc(r.Lines, func(a, b Line) int { return bytes.Compare(a.Op.Key, b.Op.Key) }).Op.Key
+}
+
 // Line is one operation of a transaction.
 type Line struct {
 	// Op holds the Key and the Condition. A write also sets Kind (OpPut, OpDelete or OpAdd) and its arguments. OpRenew

@@ -150,6 +150,7 @@ type Config struct {
 	ChunkBytes     int                                                          // shrinks the chunks of a transfer
 	FeedBytes      int                                                          // shrinks a changefeed's queue
 	AfterRead      func()                                                       // injects delays after a key is read
+	ChooseAnchor   func(keys int) int                                           // chooses the key that decides a transaction
 	ShortLogs      bool                                                         // trims the replica and Raft logs early
 }
 

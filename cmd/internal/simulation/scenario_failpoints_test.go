@@ -82,8 +82,23 @@ func TestPlantedFaultsInDurabilityAreCaught(t *testing.T) {
 
 func TestPlantedFaultsInReceiptSweepAreCaught(t *testing.T) {
 	failpoint.Set(t, failpoint.SweepNeeded)
-	if got, half := balancesAfterAbsence(t), "98 101 100"; got != half {
+	if got, half := balancesAfterAbsence(t, 0), "98 101 100"; got != half {
 		t.Errorf("balances: got %q, want %q", got, half)
+	}
+}
+
+func TestPlantedFaultsInMovedAnchorsAreCaught(t *testing.T) {
+	for _, rule := range []failpoint.Rule{
+		failpoint.NeverYield, failpoint.PrepareAgain, failpoint.StaleReceipt, failpoint.SkipCopy, failpoint.RejectAnywhere, failpoint.MissUncopied,
+	} {
+		t.Run(string(rule), func(t *testing.T) {
+			failpoint.Set(t, rule)
+			violation := runDuplicates(t, 200)
+			if violation == nil {
+				t.Fatal("not caught")
+			}
+			t.Logf("caught: %.200v", violation)
+		})
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // purchase returns a transaction that writes the hot key "stock". That key sorts last, so the transaction locks it with
-// an intent (a provisional write).
+// an intent (a provisional write), unless world.hotKeyDecides is set.
 func purchase(buyer int) []record.Operation {
 	return []record.Operation{
 		{Record: record.Record{Key: fmt.Sprint("buyer/", buyer), Value: []byte("v")}},

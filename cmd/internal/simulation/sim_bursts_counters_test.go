@@ -159,8 +159,8 @@ func (c *counters) readSeveral(r *rand.Rand) {
 	c.record(start, sums, false)
 }
 
-// readInKeyOrder reads the counters one by one in ascending key order. A transaction's lowest key takes its new value
-// first, so this order can expose a partially applied transaction.
+// readInKeyOrder reads the counters one by one in ascending key order. A transaction's anchor, usually its lowest key,
+// takes its new value first, so this order can expose a partially applied transaction.
 func (c *counters) readInKeyOrder(r *rand.Rand) {
 	via := c.bursts.client(r)
 	for _, key := range c.keys {

@@ -47,6 +47,8 @@ type cluster struct {
 	indexStepDelay, compareEvery time.Duration
 	// hasFixedMembers means that no node joins during the workload, so no join can merge older versions of its keys.
 	hasFixedMembers bool
+	// pausedAnchor is the index, in key order, of the key that decides a transaction started by pauseAfter.
+	pausedAnchor int
 	// options change the Config of every node.
 	options []func(*Config)
 	// zones lists the node names in each zone. Unlisted nodes have no zone.

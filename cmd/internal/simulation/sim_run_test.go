@@ -48,6 +48,7 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 		}
 		watches := startWatchers(bursts)
 		late := startLateDecides(bursts)
+		copies := startDuplicates(bursts)
 		checkCatchUp := inside.prepareCatchUpCheck(members)
 		result.observer = &observer{w: load, timeline: tl}
 		result.start(w)
@@ -95,6 +96,9 @@ func runWorld(t *testing.T, w *world, script func(*faults)) worldRun {
 		result.catchUpChecked = checkCatchUp()
 		note(c.t, "the catch-up check examined %d replicas", result.catchUpChecked)
 		late.check(members[0])
+		if err := copies.check(members[0]); err != nil {
+			c.t.Errorf("check of duplicates: %v", err)
+		}
 		note(c.t, "the nodes have compared %d pages since their last starts", c.awaitComparison(members))
 		note(c.t, "the feature level is %d", c.node(members[0]).Ring().Level)
 		if slices.ContainsFunc(c.node(members[0]).Ring().Table, func(row partition.Row) bool { return row.ResetAt > 0 }) {

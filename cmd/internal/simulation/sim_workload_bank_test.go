@@ -56,9 +56,9 @@ func startBank(w *workload, seed uint64) *bank {
 	return b
 }
 
-// counter returns the key of a teller's counter. The first teller's key sorts before the accounts, so it is the anchor,
-// whose write commits the transaction. The second teller's key sorts after them, so it is written as an intent (a
-// provisional write).
+// counter returns the key of a teller's counter. The first teller's key sorts before the accounts, so it is the lowest
+// key, which the receipt is stored with. The second teller's key sorts after them, so it is usually written as an intent
+// (a provisional write).
 func (b *bank) counter(teller int) string { return "bank/" + []string{"a", "y", "z"}[teller] }
 
 // transfer sends a teller's next request. Sometimes it sends a duplicate after the request has succeeded.

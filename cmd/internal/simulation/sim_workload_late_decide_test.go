@@ -25,8 +25,8 @@ type lateDecides struct {
 }
 
 type lateTxn struct {
-	anchor, other string
-	err           error // result returned to the client
+	low, high string
+	err       error // result returned to the client
 }
 
 func startLateDecides(bursts *loadBursts) *lateDecides {
@@ -46,8 +46,8 @@ func startLateDecides(bursts *loadBursts) *lateDecides {
 
 func (l *lateDecides) transact(r *rand.Rand) {
 	id := fmt.Sprint(r.Uint64())
-	one := lateTxn{anchor: "late/a/" + id, other: "late/b/" + id}
-	req := &txn.Request{Lines: []txn.Line{{Op: addOne(one.anchor)}, {Op: addOne(one.other)}}, IdempotencyKey: oneOf(r, id, "")}
+	one := lateTxn{low: "late/a/" + id, high: "late/b/" + id}
+	req := &txn.Request{Lines: []txn.Line{{Op: addOne(one.low)}, {Op: addOne(one.high)}}, IdempotencyKey: oneOf(r, id, "")}
 	delay := oneOf(r, 0, time.Second, 5*time.Second, 15*time.Second, txn.Timeout+time.Second)
 
 	via := l.bursts.client(r)
@@ -95,14 +95,14 @@ func (l *lateDecides) check(via string) {
 
 	committed := 0
 	for _, one := range l.sent {
-		hasAnchor, hasOther := c.get(via, one.anchor) != "-", c.get(via, one.other) != "-"
+		hasLow, hasHigh := c.get(via, one.low) != "-", c.get(via, one.high) != "-"
 		isInDoubt := errors.Is(one.err, partition.ErrUnknown)
-		if hasAnchor != hasOther || (!isInDoubt && hasAnchor != (one.err == nil)) {
+		if hasLow != hasHigh || (!isInDoubt && hasLow != (one.err == nil)) {
 			c.t.Errorf("check of late decides: %s exists: %t, and %s: %t; their transaction returned %v",
-				one.anchor, hasAnchor, one.other, hasOther, one.err)
+				one.low, hasLow, one.high, hasHigh, one.err)
 			return
 		}
-		if hasAnchor {
+		if hasLow {
 			committed++
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -49,16 +50,19 @@ type world struct {
 	churn    bool // nodes join and leave
 	watchers bool // run the watchers workload
 
-	burstClients int  // clients per load burst; 0 disables loadBursts
-	largeValues  bool // transactions in bursts also write large values
-	lateDecides  bool // run transactions whose commit message is delayed
+	burstClients  int  // clients per load burst; 0 disables loadBursts
+	largeValues   bool // transactions in bursts also write large values
+	lateDecides   bool // run transactions whose commit message is delayed
+	duplicates    bool // run transactions whose copies race each other
+	randomAnchors bool // a random key decides each transaction, instead of the most contended
 
-	apps         bool          // run applications that use the Go client
-	appRoundTrip time.Duration // extra round-trip time between applications and nodes
-	sessions     bool          // an application writes thousands of keys that expire at once
-	restores     bool          // an application restores keys over delayed connections
-	hotKey       bool          // an application briefly overloads one key with transactions
-	buyers       bool          // dozens of applications contend for one key, with deadlines
+	apps          bool          // run applications that use the Go client
+	appRoundTrip  time.Duration // extra round-trip time between applications and nodes
+	sessions      bool          // an application writes thousands of keys that expire at once
+	restores      bool          // an application restores keys over delayed connections
+	hotKey        bool          // an application briefly overloads one key with transactions
+	buyers        bool          // dozens of applications contend for one key, with deadlines
+	hotKeyDecides bool          // the anchors of those transactions move to their hot key; otherwise they queue for its lock
 
 	faults                     []fault
 	storm                      bool // many short faults of many kinds
@@ -118,6 +122,9 @@ var everyTrait = []trait{
 	{"restores", 0.4, hasApps, func(w *world) { w.restores = true }},
 	{"a hot key", 0.15, hasApps, func(w *world) { w.hotKey, w.jitter = true, 15*time.Millisecond }},
 	{"impatient buyers", 0.4, hasNearApps, func(w *world) { w.buyers = true }},
+	{"moved anchors", 0.5, hasContendingApps, func(w *world) { w.hotKeyDecides = true }},
+	{"random anchors", 0.8, func(w *world) bool { return !hasContendingApps(w) }, func(w *world) { w.randomAnchors = true }},
+	{"duplicates", 0.5, hasLoadBursts, func(w *world) { w.duplicates = true }},
 	{"sessions", 0.2, hasApps, func(w *world) { w.sessions = true }},
 	{"cold reads", 0.7, allowsColdReads, func(w *world) { w.coldReads = true }},
 	{"slow reads", 0.3, hasLoadBursts, func(w *world) { w.slowReads = true }},
@@ -139,6 +146,9 @@ func hasLoadBursts(w *world) bool { return w.burstClients > 0 }
 func hasApps(w *world) bool       { return w.apps }
 func hasChurn(w *world) bool      { return w.churn }
 func hasPlainLoad(w *world) bool  { return !w.churn && !w.idle }
+
+// hasContendingApps reports whether applications check that a hot key keeps up, which depends on the choice of anchors.
+func hasContendingApps(w *world) bool { return w.hotKey || w.buyers }
 
 // isCalm reports whether faults are rare. The liveness checks are effective only then, because they allow long waits
 // when outages follow each other closely.
@@ -342,9 +352,21 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 	return m, members
 }
 
-// configure applies the simulation's size limits and read delays to a node's Config.
+// configure applies the simulation's size limits, choice of anchors and read delays to a node's Config.
 func (w *world) configure(cfg *Config) {
 	cfg.ChunkBytes, cfg.FeedBytes, cfg.ManifestBytes = w.chunkBytes, w.feedBytes, w.manifestBytes
+	if hasContendingApps(w) && !w.hotKeyDecides {
+		cfg.ChooseAnchor = func(int) int { return 0 }
+	}
+	if w.randomAnchors {
+		var mu sync.Mutex
+		r := w.random("anchors of " + cfg.Name)
+		cfg.ChooseAnchor = func(keys int) int {
+			mu.Lock()
+			defer mu.Unlock()
+			return r.IntN(keys)
+		}
+	}
 	if !w.slowReads {
 		return
 	}

@@ -1,0 +1,108 @@
+package admission
+
+import (
+	"sync"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// Contention tracks which keys the transactions of one coordinator use. It tells a transaction which of its keys is
+// hot, and makes large transactions with overlapping keys take turns (turns.go).
+//
+// The zero value is ready to use, and is safe for concurrent use.
+type Contention struct {
+	mu    sync.Mutex
+	keys  map[uint64]*keyUse // by the key's hash
+	queue []*turn            // the transactions that wait for a turn, oldest first
+}
+
+// keyUse counts the transactions that use a key.
+type keyUse struct {
+	hash  uint64
+	users int
+
+	// The remaining fields describe only the users that have called AwaitTurn, and lock the key.
+	queued  []*turn // oldest first
+	running int
+	group   *turnGroup // the group of the newest; nil if there is none
+}
+
+// Contender is one attempt of a transaction, from Contention.Join until Leave.
+type Contender struct {
+	contention *Contention
+	keys       []*keyUse // in the keys' order
+	hotKey     int
+	turn       *turn // nil until AwaitTurn
+}
+
+// Join registers a transaction, which must call Leave exactly once. Its keys must be in ascending order.
+func (c *Contention) Join(keys [][]byte) *Contender {
+	hashes := make([]uint64, len(keys))
+	for i, key := range keys {
+		hashes[i] = xxhash.Sum64(key)
+	}
+	t := &Contender{contention: c, keys: make([]*keyUse, len(keys))}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.keys == nil {
+		c.keys = make(map[uint64]*keyUse)
+	}
+
+	for i, hash := range hashes {
+		use := c.keys[hash]
+		if use == nil {
+			use = &keyUse{hash: hash}
+			c.keys[hash] = use
+		}
+		t.keys[i] = use
+	}
+
+	t.hotKey = hotKey(t.keys)
+	for _, use := range t.keys {
+		use.users++
+	}
+	return t
+}
+
+// hotKey returns the index of the key that has more users than all other keys together, or 0 if there is none.
+//
+// Lower keys count double, because their locks yield to other transactions if the hot key decides (see package txn).
+// Such a move also costs a copy of the receipt, so it is pointless unless it removes the transaction's bottleneck.
+func hotKey(keys []*keyUse) int {
+	higher := 0
+	for _, use := range keys {
+		higher += use.users
+	}
+
+	lower := 0
+	for i, use := range keys {
+		higher -= use.users
+		if use.users > 2*lower+higher {
+			return i
+		}
+		lower += use.users
+	}
+	return 0
+}
+
+// HotKey returns the index of the key that the transaction should not lock, judging by the other transactions at Join. It
+// is 0, the lowest key, unless another key is far more contended.
+func (t *Contender) HotKey() int { return t.hotKey }
+
+// Leave ends the transaction's use of its keys. wasWasteful reports that it failed, or spent much work on conflicts.
+func (t *Contender) Leave(wasWasteful bool) {
+	c := t.contention
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, use := range t.keys {
+		use.users--
+		if use.users == 0 {
+			delete(c.keys, use.hash)
+		}
+	}
+
+	if t.turn != nil {
+		c.endTurnLocked(t.turn, wasWasteful)
+	}
+}
