@@ -17,8 +17,9 @@ const listeners = new WeakMap()
  */
 function whenAborted(signal, callBack) {
 	if (!signal) return () => {}
-	const { callbacks, listener } = listeners.get(signal) ?? newListener()
-	listeners.set(signal, { callbacks, listener })
+	let shared = listeners.get(signal)
+	if (!shared) listeners.set(signal, (shared = newListener()))
+	const { callbacks, listener } = shared
 
 	if (callbacks.size === 0) signal.addEventListener("abort", listener)
 	callbacks.add(callBack)
