@@ -79,6 +79,10 @@ func (s session) open(ctx context.Context, call call) (resp *http.Response, err 
 
 // fetch makes a call, and returns the body and header of a successful response.
 func (s session) fetch(ctx context.Context, call call) ([]byte, http.Header, error) {
+	if ctx.Err() != nil { // in a process that is short of CPU, most calls start after their deadline
+		return nil, nil, call.fail(context.Cause(ctx), false)
+	}
+
 	call.wait = min(call.wait, maxWait)
 	r := s.newRetrier(&call)
 	r.hedges = r.mayHedge()
