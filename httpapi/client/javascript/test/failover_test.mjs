@@ -133,7 +133,9 @@ test("talks to one node in a short program", patience, async t => {
 	await table.get("k")
 	const requests = [first, second].map(node => t.mock.method(node, "serve").mock)
 
-	await new Promise(resolve => setTimeout(resolve, 1100))
+	const later = performance.now() + 6000
+	Object.defineProperty(performance, "now", { value: () => later, configurable: true })
+	t.after(() => delete performance.now)
 	await table.put("k", "v")
 
 	assert.deepEqual(requests.map(mock => mock.callCount()), [1, 0])

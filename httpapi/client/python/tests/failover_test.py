@@ -254,7 +254,7 @@ class FailoverTest(unittest.TestCase):
             return [balancer.current for balancer in balancers]
 
         self.assertEqual(set(nodes_after_calls(at=0)), {"far"})
-        before = nodes_after_calls(at=2)
+        before = nodes_after_calls(at=6)
         self.assertEqual(set(before), set("abcdef"))
 
         for balancer in balancers:
