@@ -85,6 +85,7 @@ func TestClientPackagesInstall(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, "app.mts")
 			p.run("npm", "init", "--yes")
+			p.run("sh", "-c", "echo allow-git=root >.npmrc") // as in the manual, for npm 12
 			// From git, npm installs TypeScript to generate the declarations. .ci/install has put it into npm's cache.
 			p.run("npm", "install", "--prefer-offline", "--no-audit", source)
 			p.run("sh", "-c", `sed 's,"pipelinedht","pipelinedht/node",' app.mts >node.mts`)

@@ -46,6 +46,26 @@ func TestMigrationFromEtcdAndConsul(t *testing.T) {
 	harness.ExpectOutput(t, n, "app/dir/\napp/x\nconfig/a\nconfig/b\nconfig/empty\n", "keys") // and not the leased key
 }
 
+func TestMigrationFromCloudflareDecodesOnlyMarkedValues(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "jq")
+	n := harness.Start(t, "peer1")
+	dir := harness.Dir(t, "export")
+	const export = `[{"key":"icon","value":"/wA=","base64":true},{"key":"a","value":"text","base64":false},{"key":"b","value":"text"}]`
+	must(t, os.WriteFile(filepath.Join(dir, "kv.json"), []byte(export), 0o600))
+	page, err := os.ReadFile("../../../docs/guides/migration.md")
+	must(t, err)
+
+	for line := range strings.Lines(string(page)) {
+		if strings.Contains(line, " kv.json ") {
+			runShellAgainst(t, n, "cd '"+dir+"'; "+line)
+		}
+	}
+	for key, value := range map[string]string{"icon": "\xff\x00", "a": "text", "b": "text"} {
+		harness.ExpectOutput(t, n, value, "get", key)
+	}
+}
+
 // runShellAgainst runs a shell command line in which dht connects to the node.
 func runShellAgainst(t *testing.T, n *harness.Node, line string) {
 	t.Helper()
