@@ -32,8 +32,8 @@ var (
 	// ruleLine matches the rule below the header of a Markdown or psql table, such as |---|:--| or ----+----.
 	ruleLine = regexp.MustCompile(`\A(?:.*\n){1,5}[| :]*---+[ :]*[|+][-|+ :]+\r?\n`)
 
-	errUnknownFormat = errors.New("the file is not JSON, a table or a .env file. If it is a table of one column, add --key NAME; " +
-		"for a separator other than comma, semicolon, tab or |, add --separator")
+	errUnknownFormat = errors.New("the file is not JSON, a table or a .env file. If it is a table of one column, " +
+		"put a header line above its first row if it has none, and add --key NAME; for a separator other than comma, semicolon, tab or |, add --separator")
 )
 
 var errDrawnTable = errors.New("the table is formatted for display, as in Markdown or by psql, and its cells are padded: " +

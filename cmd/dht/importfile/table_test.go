@@ -224,6 +224,7 @@ func TestHeaderThatLooksLikeDataCausesWarning(t *testing.T) {
 		"a single column":            {"ada@example.com\nbob@example.com\n", Options{Key: "ada@example.com"}, warned + "bob@example.com=…"},
 		"timestamps":                 {"a\t2026-12-26T14:05Z\nb\t2026-12-27T09:00Z\n", Options{Key: "a"}, warned + "b=…"},
 		"only numbers":               {"0,1,2\n3,4,5\n", Options{Key: "0"}, warned + "3=…"},
+		"a list of words":            {"apple\npear\n", Options{}, "refused: …put a header line above its first row…"},
 
 		"a confirmed header":    {"1,Globe\n2,Rex\n", Options{Key: "1", Header: 1}, "2=…"},
 		"from pandas":           {"0,1,2\n7,Rex,York\n", Options{Key: "0"}, `7={"0":"7","1":"Rex","2":"York"}`},
