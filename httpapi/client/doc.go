@@ -27,7 +27,7 @@
 // or to a node older than 0.16.0, are not multiplexed.
 //
 // When a node is overloaded, excess calls queue in the Client. A call whose context ends in that queue fails with
-// [ErrNotDone].
+// [ErrNotDone]. Concurrent calls have no order, even on one key.
 //
 // # Errors and retries
 //
@@ -65,4 +65,4 @@ package client
 //   2. No attempt is cancelled to save time for another.
 //   3. Waiting for a locked key does not count as overload, and a lock's renewal never queues.
 //   4. A short-lived program opens one connection, and an idle Client sends nothing.
-//   5. An overload ends with its cause: few handshakes run at once, and queues prefer calls that can still finish.
+//   5. An overload ends with its cause: docs/internals/overload.md has the rules for that.

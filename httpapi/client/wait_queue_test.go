@@ -84,34 +84,20 @@ func TestOverloadedQueueReleasesCallsThatCanFinish(t *testing.T) {
 	}
 }
 
-// The node needs 70 % of the timeout to serve each worker once, and works on calls that have timed out.
-func TestWorkersInLimiterRecoverFromStall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const workers = 700
-		var busyUntil atomic.Int64 // nanoseconds since start
-		start := time.Now()
-		w := &limiter{limit: initialLimit}
-		call := func(int) error {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
-			ticket := &ticket{waiter: waiter{timeout: time.Second}}
-			if err := w.enter(ctx, ticket); err != nil {
-				return err
-			}
+func TestSkippedCallRegainsItsPlaceWhenServiceGetsFaster(t *testing.T) {
+	q := &waitQueue{service: time.Second}
+	now := time.Now()
+	short, long := &waiter{since: now, timeout: time.Second}, &waiter{since: now, timeout: time.Minute}
+	q.add(short)
+	q.add(long)
 
-			signal := signalTimeout
-			if notify.Sleep(ctx, time.Duration(busyUntil.Add(int64(time.Millisecond)))-time.Since(start)) {
-				signal = signalResponse
-			}
-			w.leave(ticket, signal)
-			return ctx.Err()
-		}
-		time.AfterFunc(3*time.Second, func() { busyUntil.Add(int64(2 * time.Second)) })
-
-		if failed := work(workers, 9*time.Second, 12*time.Second, call); failed > 0 {
-			t.Errorf("%d calls failed long after the stall", failed)
-		}
-	})
+	if q.next(now) != long {
+		t.Error("got the call that cannot finish, want the other")
+	}
+	q.service = time.Millisecond
+	if q.next(now) != short {
+		t.Error("got the newer call, want the older one, which can finish now")
+	}
 }
 
 func TestCallWithLongDeadlineCompletesDuringSpike(t *testing.T) {
