@@ -61,6 +61,7 @@ func (h *Host) Status() Status {
 	routes := h.router.Routes()
 	s := Status{Up: routes.Up, DamagedTotal: h.replicas.corruptCount.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
 	s.Totals.TransactionRetries = h.router.TransactionRetries()
+	s.Totals.MovedAnchors = h.router.MovedAnchors()
 	s.Totals.TransactionsFinished = h.finisher.finished.Load()
 	s.RollbackAt = h.rescuer.rollbackAt.Load()
 	s.Rewritten = int(h.rescuer.rewritten.Load())
@@ -98,6 +99,7 @@ type Totals struct {
 	LongestStall  int64 // the longest gap between ticks, in milliseconds; above 100, the process could not run
 
 	TransactionRetries   int64 // failed steps that this node has retried as coordinator
+	MovedAnchors         int64 // attempts of this coordinator whose anchor was a contended key
 	TransactionsFinished int64 // transaction attempts that this node has completed for their absent coordinators
 }
 

@@ -254,6 +254,8 @@ func (c collector) collectHost(s metricSink) {
 	s.gauge("dht_transaction_locks", "Keys that transactions have locked, at the partitions for which this node is primary.", float64(replicas.Intents))
 	s.counter("dht_transaction_retries_total", "Failed steps of transactions and idempotent writes that this node has retried.",
 		replicas.Totals.TransactionRetries)
+	s.counter("dht_transaction_hot_keys_total", "Attempts of transactions that this node has let a contended key decide, instead of the lowest.",
+		replicas.Totals.MovedAnchors)
 	s.counter("dht_transactions_settled_total", "Transactions that this node has finished because their coordinator did not.",
 		replicas.Totals.TransactionsFinished)
 }
