@@ -175,7 +175,7 @@ func (c *Contention) startQueuedLocked() {
 // transaction that has waited twice as long as the last one to give up evidently has a longer timeout.
 func (t *turn) isAboutToTimeOut(now time.Time) bool {
 	g := t.group
-	margin := min(2*g.runTime, g.patience/2)
+	margin := g.runTime + min(g.runTime, g.patience/4)
 	waited := now.Sub(t.since)
 	return !t.isRunning && waited > g.patience-margin && waited < 2*g.patience
 }

@@ -93,7 +93,7 @@ func TestTurnsGrowUntilTransactionIsWasteful(t *testing.T) {
 	})
 }
 
-// finishAndExpect ends a running transaction without changing the number of turns, which must be one.
+// finishAndExpect ends a running transaction as wasteful, which soon leaves only one turn.
 func (c *contest) finishAndExpect(number int, want ...int) {
 	c.t.Helper()
 	c.ends[number](true)
@@ -103,18 +103,19 @@ func (c *contest) finishAndExpect(number int, want ...int) {
 func TestTurnsSkipTransactionsThatWouldTimeOut(t *testing.T) {
 	const timeout = 200 * time.Millisecond
 	runContest(t, func(c *contest) {
-		time.Sleep(timeout / 2)
+		c.finishAndExpect(1)
+		c.finishAndExpect(2)
+		c.finishAndExpect(3)
+
+		time.Sleep(timeout * 3 / 4)
 		c.arrive("shared")
 		c.arrive("shared")
-		time.Sleep(timeout / 2)
+		time.Sleep(timeout / 4)
 		c.arrive("shared")
 		c.arrive("shared")
 		c.cancels[5]()
 		c.expectStarts()
 
-		c.finishAndExpect(1)
-		c.finishAndExpect(2)
-		c.finishAndExpect(3)
 		c.finishAndExpect(4, 12) // the oldest with enough time left
 		c.finishAndExpect(12, 13)
 		c.finishAndExpect(13, 14)
