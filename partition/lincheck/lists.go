@@ -73,6 +73,24 @@ func (l *Lists) Step(rng *rand.Rand, execute Executor) {
 	}
 }
 
+// Rush reads all lists, and then updates each in a transaction of its own, all at once. Every transaction also uses the
+// list that sorts last. If execute sends them to one node, that list is a hot key there, and decides the transactions.
+func (l *Lists) Rush(rng *rand.Rand, execute Executor) {
+	read := ReadAll(slices.Sorted(slices.Values(l.keys))...)
+	l.Execute(read, execute)
+	if read.Status != Committed {
+		return
+	}
+
+	var all sync.WaitGroup
+	hot := len(read.Ops) - 1
+	for i := range hot {
+		t := l.update(rng, []string{read.Ops[i].Key, read.Ops[hot].Key}, []Value{read.Results[i], read.Results[hot]})
+		all.Go(func() { l.Execute(t, execute) })
+	}
+	all.Wait()
+}
+
 // update returns a transaction that appends to the first list, and randomly appends to, checks or reads each other
 // list.
 func (l *Lists) update(rng *rand.Rand, keys []string, lists []Value) *Txn {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pipelinedht/partition/lincheck"
@@ -46,6 +47,8 @@ type workload struct {
 	hidden   *hiddenKeys
 	trees    treeListings
 	points   *restorePoints
+
+	hasHotKeyDecided atomic.Bool // a node has reported that a contended key decided a transaction
 
 	clusterID       string // sent in the DHT-Cluster header
 	seed            uint64
@@ -139,6 +142,7 @@ func (w *workload) start(through *member) error {
 	run(groupClients, w.transacting(w.groups.Step))
 	run(1, w.transacting(w.groups.Chase))
 	run(counterClients, w.runCounterClient)
+	run(1, inBursts(w.rush))
 
 	run(1, w.backUpBank)
 	run(1, w.probeHiddenKeys)

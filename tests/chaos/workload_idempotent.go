@@ -33,9 +33,15 @@ const (
 	maxAbandonTimeout = 10 * time.Millisecond
 )
 
-var counterKeys = []string{txnPrefix + "counter-a", txnPrefix + "counter-b"}
+var (
+	// pairedCounters are incremented alone or together. The second is also the hot key of a rush, in which each of
+	// rushCounters is incremented with it (workload_rush.go).
+	pairedCounters = []string{txnPrefix + "counter-a", txnPrefix + "counter-b"}
+	rushCounters   = clients.Accounts(txnPrefix+"counter-", 4)
+	counterKeys    = slices.Concat(pairedCounters, rushCounters)
+)
 
-// increment is one request, which may be sent many times. One goroutine uses it.
+// increment is one request, which may be sent many times. idempotentCounters.mu guards its response.
 type increment struct {
 	id       string // the Idempotency-Key
 	counters []string
@@ -142,7 +148,7 @@ func (c *idempotentCounters) check() (violations []string, summary string) {
 		violations = append(violations, "rejected: no response had DHT-Repeated")
 	}
 
-	a, b := counterKeys[0], counterKeys[1]
+	a, b := pairedCounters[0], pairedCounters[1]
 	return violations, fmt.Sprintf("the idempotent counters took %d of %d steps with a response; %d responses were repeats",
 		len(c.sums[a])+len(c.sums[b]), c.sent[a]+c.sent[b], c.repeats)
 }
@@ -162,7 +168,7 @@ func (w *workload) runCounterClient(ctx context.Context, c *clients.Client) {
 			return
 		}
 
-		counters := [][]string{counterKeys[:1], counterKeys[1:], counterKeys}[rng.IntN(3)]
+		counters := [][]string{pairedCounters[:1], pairedCounters[1:], pairedCounters}[rng.IntN(3)]
 		inc := w.counters.begin(fmt.Sprintf("%016x", rng.Uint64()), counters...)
 		recent = append(recent, inc)
 		for !w.sendIncrement(client, inc) && time.Since(inc.sent) < retryWindow {

@@ -123,6 +123,9 @@ func (r *run) checkTransactions(listed map[string]string) {
 
 	r.checkTxnHistories()
 	r.checkUnlockedReads()
+	if !w.hasHotKeyDecided.Load() {
+		r.violation("rejected: no hot key has decided a transaction")
+	}
 }
 
 // checkUnlockedReads checks that at least one read-only transaction ran without locks. The final reads in

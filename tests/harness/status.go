@@ -49,6 +49,16 @@ func (c *Client) Metric(name string) (sum float64, err error) {
 	return sum, nil
 }
 
+// CheckHotKeysDecided returns nil if one of the nodes has let a contended key decide a transaction since it started.
+func CheckHotKeysDecided(nodes ...*Node) error {
+	for _, n := range nodes {
+		if count, _ := n.Metric("dht_transaction_hot_keys_total"); count > 0 { // an older release lacks the metric
+			return nil
+		}
+	}
+	return errors.New("no hot key has decided a transaction")
+}
+
 // MaxDurationMetric returns the maximum over the nodes of a metric whose unit is seconds.
 func MaxDurationMetric(metric string, nodes []*Node) (longest time.Duration, err error) {
 	for _, n := range nodes {

@@ -71,6 +71,14 @@ transfer() { # PORT IDEMPOTENCY-KEY: it leaves a receipt; releases before 9655c1
     printf '{"op":"add","key":"%s","by":%d}\n' debit -5 credit 5 |
         curl -sf -H 'Content-Type: application/x-ndjson' -H "Idempotency-Key: $2" --data-binary @- "http://localhost:$1/db?atomic" >sum.txt || true
 }
+sell() { # PORT: from level 13 on, the hot key decides most of these, and their receipts are stored twice
+    for i in $(seq 8); do
+        printf '{"op":"add","key":"%s","by":%d}\n' "buyer-$i" 1 stock -1 >"sale-$i.txt"
+        echo "next"
+        printf '%s\n' "url = http://localhost:$1/db?atomic" "data-binary = @sale-$i.txt" "output = sum.txt" \
+            'header = "Content-Type: application/x-ndjson"' "header = \"Idempotency-Key: sale-$i\""
+    done | tail -n +2 | curl -s --no-progress-meter --parallel --parallel-immediate --config - || true # releases before 9655c15 refuse them
+}
 text() { yes "$1" | head -c "$2"; }
 
 write() { # PORT: keys of all kinds
@@ -78,6 +86,7 @@ write() { # PORT: keys of all kinds
     for key in a/b//c/ %20 . .. %00 %FF%FE%01 %252F %0D%0A %C3%A9 "$(text k 4096 | tr "\n" k)"; do echo odd | put "$1" "$key"; done
     for size in 0 65535 65536 65537 300000; do text large "$size" | put "$1" "size-$size"; done
     for i in 1 2 3; do add "$1" counter && transfer "$1" "transfer-$i"; done
+    sell "$1"
 }
 note() { # PORT FILE PATH...
     port=$1 file=$2
@@ -89,7 +98,7 @@ note() { # PORT FILE PATH...
     done
 }
 all="$(seq -f key-%g 40) a/b//c/ %20 . .. %00 %FF%FE%01 %252F %0D%0A %C3%A9 $(text k 4096 | tr "\n" k)"
-all="$all size-0 size-65535 size-65536 size-65537 size-300000 counter debit credit"
+all="$all size-0 size-65535 size-65536 size-65537 size-300000 counter debit credit buyer-1 buyer-8 stock"
 
 start alone 19871 "$@"
 write 19871

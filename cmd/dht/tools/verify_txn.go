@@ -41,28 +41,37 @@ func (v *txnVerification) run(ctx context.Context, randomNode func() verifiedNod
 		}
 	}
 
-	execute := func(t *lincheck.Txn) {
-		err := v.execute(context.WithoutCancel(ctx), randomNode(), t)
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		v.counts.Count(t)
-		if err != nil && !t.Plain {
-			v.lastErr = err
-		}
+	through := func(node verifiedNode) lincheck.Executor {
+		return func(t *lincheck.Txn) { v.count(t, v.execute(context.WithoutCancel(ctx), node, t)) }
 	}
+	throughAny := func(t *lincheck.Txn) { through(randomNode())(t) }
 
 	var clients sync.WaitGroup
-	for range verifyTxnClients {
+	repeat := func(step func(*rand.Rand)) {
 		clients.Go(func() {
 			rng := rand.New(rand.NewPCG(rand.Uint64(), 0))
 			for more := true; more; more = notify.Sleep(ctx, rand.N(maxVerifyThinkTime)) {
-				v.lists.Step(rng, execute)
+				step(rng)
 			}
 		})
 	}
+	for range verifyTxnClients {
+		repeat(func(rng *rand.Rand) { v.lists.Step(rng, throughAny) })
+	}
+	repeat(func(rng *rand.Rand) { v.lists.Rush(rng, through(randomNode())) }) // a hot key takes another path to its commit
 	clients.Wait()
 
-	v.lists.Execute(lincheck.ReadAll(v.lists.Keys()...), execute) // a final read checks that the last writes were atomic
+	v.lists.Execute(lincheck.ReadAll(v.lists.Keys()...), throughAny) // a final read checks that the last writes were atomic
+}
+
+// count adds the outcome of a transaction to the totals.
+func (v *txnVerification) count(t *lincheck.Txn, err error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.counts.Count(t)
+	if err != nil && !t.Plain {
+		v.lastErr = err
+	}
 }
 
 // probe reports whether a read-only transaction succeeds on the node.

@@ -49,6 +49,16 @@ func (p *staleProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(resp.Body.Bytes())
 }
 
+func TestVerifyLetsHotKeysDecideTransactions(t *testing.T) {
+	t.Parallel()
+	nodes := harness.Cluster(t, 2)
+
+	harness.Await(t, time.Minute, "a hot key has decided a transaction", func() error {
+		harness.RunCLI(t, nodes[0], harness.ExitOK, "verify", "--time", "1s")
+		return harness.CheckHotKeysDecided(nodes...)
+	})
+}
+
 func TestVerifyDetectsStaleReads(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -108,6 +109,41 @@ func startTransfers(t *testing.T, w *clients.MixedWorkload, nodes []*harness.Nod
 		return err
 	})
 	return func() { checkUpgradeTransfers(t, (sent+1)/2, nodes...) }
+}
+
+// hotKeyLevel is the feature level from which a contended key decides transactions.
+const hotKeyLevel = 13
+
+// startSales adds a client that sends several sales of one hot item to a node at once. It then sends the same sales to
+// another random node. Call check when the workload has stopped.
+func startSales(t *testing.T, w *clients.MixedWorkload, nodes []*harness.Node) (check func()) {
+	const stock = "upgrade/stock"
+	customers := clients.Accounts("upgrade/customer-", 4)
+	var responses sync.Map // by idempotency key
+	sent := 0
+
+	w.AddClient("sale", func(n *harness.Node) error {
+		round := sent / 2
+		sent++
+		return harness.Concurrently(customers, func(customer string) error {
+			idempotencyKey := fmt.Sprint(customer, "-", round)
+			resp, err := sendUpgradeLines(n, idempotencyKey,
+				fmt.Sprintf(`{"op":"add","key":%q,"by":1}`, customer), fmt.Sprintf(`{"op":"add","key":%q,"by":-1}`, stock))
+			if first, _ := responses.LoadOrStore(idempotencyKey, resp.Body); err == nil && first != resp.Body {
+				return fmt.Errorf("the sale %s got %q, and then %q", idempotencyKey, first, resp.Body)
+			}
+			return err
+		})
+	})
+
+	return func() {
+		rounds := (sent + 1) / 2
+		want := harness.Pairs{stock: strconv.Itoa(-rounds * len(customers))}
+		for _, customer := range customers {
+			want[customer] = strconv.Itoa(rounds)
+		}
+		harness.VerifyValues(t, want, nodes...)
+	}
 }
 
 // receiptChecker sends transfers under new idempotency keys, and repeats all of them at every node.

@@ -82,6 +82,12 @@ func upgradeUnderLoad(t *testing.T, nodes []*harness.Node, steps []upgradeStep, 
 	if from >= txnLevel {
 		checkTransactions = startTransfers(t, w, nodes)
 	}
+	checkSales := func() {}
+	hasSales := from == txnLevel || from == hotKeyLevel-1 // the longest and the shortest way to that level
+	if hasSales {
+		checkSales = startSales(t, w, nodes)
+	}
+
 	isOld := []bool{true, true, true}
 	for i, step := range steps {
 		if got := featureLevel(t, nodes[i%3]); got != from {
@@ -91,15 +97,25 @@ func upgradeUnderLoad(t *testing.T, nodes []*harness.Node, steps []upgradeStep, 
 			checkNoTransactions(t, nodes, isOld)
 		}
 		if from < rangeLevel {
-			checkNoRanges(t, nodes, isOld)
+			checkNoRanges(t, nodes, isOld, "reverse", "before=k", "before=k&count")
+		}
+		if from < startLevel {
+			checkNoRanges(t, nodes, isOld, "start=k", "start=k&count")
+		}
+		if from < hotKeyLevel && harness.CheckHotKeysDecided(nodes...) == nil {
+			t.Errorf("before step %d a hot key has decided a transaction, although a node has only level %d", i, from)
 		}
 		isOld[step.node] = step.program != ""
 		nodes[step.node].SetProgram(step.program)
 		w.Restart(nodes[step.node])
 	}
 	awaitLevel(t, to, nodes)
+	if hasSales {
+		harness.Await(t, time.Minute, "a hot key decides", func() error { return harness.CheckHotKeysDecided(nodes...) })
+	}
 	w.Verify()
 	checkTransactions()
+	checkSales()
 
 	// The harness fails the test if a comparison finds a divergence.
 	harness.Await(t, time.Minute, "the upgraded nodes compare their partition maps", func() error {
@@ -111,14 +127,14 @@ func upgradeUnderLoad(t *testing.T, nodes []*harness.Node, steps []upgradeStep, 
 	})
 }
 
-// rangeLevel is the feature level that has introduced before and reverse.
-const rangeLevel = 9
+// rangeLevel is the feature level that has introduced before and reverse, and startLevel the one for start.
+const rangeLevel, startLevel = 9, 13
 
 // checkNoRanges checks that each node of a mixed cluster refuses a range, and does not list something else.
-func checkNoRanges(t *testing.T, nodes []*harness.Node, isOld []bool) {
+func checkNoRanges(t *testing.T, nodes []*harness.Node, isOld []bool, queries ...string) {
 	t.Helper()
 	for i, n := range nodes {
-		for _, query := range []string{"reverse", "before=k", "before=k&count"} {
+		for _, query := range queries {
 			resp, err := n.Do("GET", "/db?"+query, nil, "Accept", "application/json")
 			isRefused := resp.Status == http.StatusServiceUnavailable && strings.Contains(resp.Body, `"unsupported"`)
 			if isOld[i] {
