@@ -97,9 +97,12 @@ func TestAnchorDoesNotMoveToUnresponsivePrimary(t *testing.T) {
 		c.startCluster("a", "b", "c")
 		hot := c.keyAt("c", "stock")
 		heal := c.net.stall("c:1", "")
-		time.Sleep(3 * time.Second)
 
+		// The nodes share no partition, so a sends c heartbeats, and can suspect it, only while it waits for a response.
 		var buyers sync.WaitGroup
+		buyers.Go(func() { _, _ = c.atomic("a", []string{addLine(hot, -1)}) })
+		time.Sleep(1500 * time.Millisecond)
+
 		var customers []string
 		for i := range 8 {
 			customer := c.keyAt("b", fmt.Sprint("customer/", i, "/"))
