@@ -62,7 +62,7 @@ func TestClientBenchmarksPrintResultTables(t *testing.T) {
 	installScriptPackages(t, bin)
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	s, measure, err := parseCommand(strings.Fields("clients -only calls,tls,scripts,pages,documents,watchers,scale " +
-		"-rows (Get|Put),.64.*TLS|Django|(batch|Transfer),.64|scan|Get.(from.*64|of)|Save|List|Watch,.8|(prefix|Transfer),.6.nodes " +
+		"-rows (Get|Put),.64.*TLS|Django|(batch|Transfer|Shop),.64|scan|Get.(from.*64|of)|Save|List|Watch,.8|(prefix|Transfer),.6.nodes " +
 		"-beside control -rounds 1 -time 40ms -keys 200 -watchers 3"))
 	harness.Must(t, err)
 	s.partitions = 16
@@ -70,7 +70,7 @@ func TestClientBenchmarksPrintResultTables(t *testing.T) {
 	var out bytes.Buffer
 	measure(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
 
-	for _, title := range []string{"Get, 64", "Put, 64", "Zipfian", "small values", "20 keys", "Short scan", "Transfer", "from Python", "List", "Watch"} {
+	for _, title := range []string{"Get, 64", "Put, 64", "Zipfian", "small values", "20 keys", "Short scan", "Transfer", "Shop", "from Python", "List", "Watch"} {
 		expectRows(t, out.String(), []string{title + `.*\ndht +\d`})
 	}
 	expectRows(t, out.String(), []string{`Latest 20 of a prefix, 6 nodes +[1-9]`, `Transfer, 6 nodes +[1-9]`})

@@ -97,7 +97,7 @@ func measureCalls(b *bench) {
 		b.appLoads(64, app.GetBatch, app.GetAtomic),
 		b.appLoads(8, app.Scan),
 		b.singleKeyLoads(app.Put),
-		b.appLoads(64, app.Transfer, app.HotCounter, app.HotFirst, app.HotLast),
+		b.appLoads(64, app.Transfer, app.HotCounter, app.Shop),
 	)
 	b.compareClients(plainLink, loads, etcdStore, postgresStore, redisStore)
 }
@@ -148,11 +148,15 @@ func inLanguage(language string, loads []app.Load) []app.Load {
 // measureCloud adds network and disk latency, to reveal how many round trips and fsyncs a call waits for or holds a
 // lock across. It omits CPU-bound loads, which would only measure the proxies that add the latency.
 func measureCloud(b *bench) {
+	zipfian := b.appLoad(app.Transfer, 64)
+	zipfian.Zipfian = true
+
 	loads := slices.Concat(
 		b.appLoads(1, app.Get, app.GetBatch, app.GetAtomic, app.Put, app.Transfer),
-		b.appLoads(64, app.HotCounter, app.HotFirst, app.HotLast),
+		b.appLoads(64, app.HotCounter, app.Shop, app.CheckedPut),
+		[]app.Load{zipfian},
 	)
-	b.compareClients(cloudLink, loads, etcdStore, postgresStore, redisStore)
+	b.compareClients(cloudLink, loads, etcdStore, postgresStore, redisStore, releaseStore)
 
 	loads = slices.Concat(loads, b.appLoads(1, app.PutFew), b.appLoads(8, app.PutMany))
 	b.compareClients(cloudTLSLink, loads, releaseStore)

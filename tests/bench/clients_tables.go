@@ -12,7 +12,7 @@ import (
 )
 
 // alternativeOps maps an operation to an alternative that its table shows as an extra row for our store.
-var alternativeOps = map[app.Op]app.Op{app.GetAtomic: app.GetBatch, app.HotFirst: app.HotLast}
+var alternativeOps = map[app.Op]app.Op{app.GetAtomic: app.GetBatch}
 
 // compareClients prints a table for each selected load, with rows for our store and the stores selected by -beside. It
 // ends with a summary that has one line per table.

@@ -16,6 +16,11 @@ type AccountClient interface {
 	Add(ctx context.Context, account string, amount int64) error
 	// Transfer moves an amount between two accounts atomically. It refuses an overdraft.
 	Transfer(ctx context.Context, from, to string, amount int64) error
+	// Buy creates the order with the customer's number as its value, and subtracts count from the stock, atomically. It
+	// refuses an order that exists, and a count that exceeds the stock.
+	Buy(ctx context.Context, order string, customer int64, stock string, count int64) error
+	// PutIfExists stores a number under a new key. It refuses unless the flag exists when the write takes effect.
+	PutIfExists(ctx context.Context, key string, number int64, flag string) error
 	// Balances returns the balance of each account. accounts must be sorted.
 	Balances(ctx context.Context, accounts []string) ([]int64, error)
 }
@@ -23,10 +28,19 @@ type AccountClient interface {
 const (
 	openingBalance = 1_000_000_000 // large enough that no load overdraws an account
 	maxAmount      = 100           // largest transfer
+	maxTickets     = 4             // largest order
 	auditBatch     = 100           // etcd takes at most 128 keys in a request
 )
 
-// Ledger maps account keys to amounts.
+// The keys of Shop and CheckedPut. Each shared key sorts after the new keys, so key order alone would lock it.
+const (
+	orderPrefix = "orders/"
+	stockKey    = "stock/tickets"
+	entryPrefix = "entries/"
+	flagKey     = "flags/open"
+)
+
+// Ledger maps account keys to amounts. Orders and entries hold numbers too, so that they are audited as accounts are.
 type Ledger map[string]int64
 
 // bookkeeper changes balances, and notes each change that the store has acknowledged.
@@ -41,24 +55,52 @@ type bookkeeper struct {
 func (a *App) accountCall(op Op, accounts []string) call {
 	a.changes = Ledger{}
 	b := &bookkeeper{client: a.client.(AccountClient), changes: a.changes}
-	count := len(accounts)
-	payInto := func(ctx context.Context, to int) error {
-		from := (to + 1 + rand.IntN(count-1)) % count
-		return b.transfer(ctx, accounts[from], accounts[to], 1+rand.Int64N(maxAmount))
-	}
 
 	switch op {
 	case Open:
-		return func(ctx context.Context, n int) error { return b.add(ctx, accounts[n], openingBalance) }
+		return func(ctx context.Context, n int) error {
+			if n == 0 {
+				return b.open(ctx, accounts[n], stockKey, flagKey)
+			}
+			return b.open(ctx, accounts[n])
+		}
 	case HotCounter:
 		return func(ctx context.Context, _ int) error { return b.add(ctx, accounts[0], 1) }
-	case HotFirst:
-		return func(ctx context.Context, _ int) error { return payInto(ctx, 0) }
-	case HotLast:
-		return func(ctx context.Context, _ int) error { return payInto(ctx, count-1) }
+	case Shop:
+		return func(ctx context.Context, _ int) error {
+			return b.buy(ctx, newKey(orderPrefix), int64(1+a.choose()), 1+rand.Int64N(maxTickets))
+		}
+	case CheckedPut:
+		return func(ctx context.Context, _ int) error {
+			return b.putIfFlagExists(ctx, newKey(entryPrefix), 1+rand.Int64N(maxAmount))
+		}
 	default:
-		return func(ctx context.Context, _ int) error { return payInto(ctx, rand.IntN(count)) }
+		return func(ctx context.Context, _ int) error {
+			from, to := a.choosePair()
+			return b.transfer(ctx, accounts[from], accounts[to], 1+rand.Int64N(maxAmount))
+		}
 	}
+}
+
+// choosePair returns the indexes of two distinct random keys.
+func (a *App) choosePair() (int, int) {
+	for {
+		if i, j := a.choose(), a.choose(); i != j {
+			return i, j
+		}
+	}
+}
+
+// newKey returns a key that no application has used.
+func newKey(prefix string) string { return prefix + strconv.FormatUint(rand.Uint64(), 10) }
+
+func (b *bookkeeper) open(ctx context.Context, accounts ...string) error {
+	for _, account := range accounts {
+		if err := b.add(ctx, account, openingBalance); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (b *bookkeeper) add(ctx context.Context, account string, amount int64) error {
@@ -75,6 +117,23 @@ func (b *bookkeeper) transfer(ctx context.Context, from, to string, amount int64
 	}
 	b.note(from, -amount)
 	b.note(to, amount)
+	return nil
+}
+
+func (b *bookkeeper) buy(ctx context.Context, order string, customer, count int64) error {
+	if err := b.client.Buy(ctx, order, customer, stockKey, count); err != nil {
+		return err
+	}
+	b.note(order, customer)
+	b.note(stockKey, -count)
+	return nil
+}
+
+func (b *bookkeeper) putIfFlagExists(ctx context.Context, key string, number int64) error {
+	if err := b.client.PutIfExists(ctx, key, number, flagKey); err != nil {
+		return err
+	}
+	b.note(key, number)
 	return nil
 }
 

@@ -9,7 +9,7 @@ import (
 type bank struct {
 	Client
 	balances Ledger
-	applies  int64 // how often it applies each transfer
+	applies  int64 // how often it applies each transaction
 }
 
 func (b *bank) Add(_ context.Context, account string, amount int64) error {
@@ -23,6 +23,17 @@ func (b *bank) Transfer(_ context.Context, from, to string, amount int64) error 
 	return nil
 }
 
+func (b *bank) Buy(_ context.Context, order string, customer int64, stock string, count int64) error {
+	b.balances[order] = min(b.applies, 1) * customer
+	b.balances[stock] -= b.applies * count
+	return nil
+}
+
+func (b *bank) PutIfExists(_ context.Context, key string, number int64, _ string) error {
+	b.balances[key] = min(b.applies, 1) * number
+	return nil
+}
+
 func (b *bank) Balances(_ context.Context, accounts []string) (balances []int64, _ error) {
 	for _, account := range accounts {
 		balances = append(balances, b.balances[account])
@@ -30,17 +41,21 @@ func (b *bank) Balances(_ context.Context, accounts []string) (balances []int64,
 	return balances, nil
 }
 
-// Neither fault changes the sum of all balances.
-func TestAuditFindsLostAndRepeatedTransfers(t *testing.T) {
-	for applies := range int64(3) {
-		a := &App{client: &bank{balances: Ledger{}, applies: applies}}
-		if err := a.accountCall(Transfer, []string{"anna", "bert"})(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
+// Neither a lost nor a repeated transfer changes the sum of all balances.
+func TestAuditFindsLostAndRepeatedTransactions(t *testing.T) {
+	for _, op := range []Op{Transfer, Shop, CheckedPut} {
+		for applies := range int64(3) {
+			a := &App{client: &bank{balances: Ledger{}, applies: applies}}
+			load := Load{Op: op, Callers: 1, Keys: 2, ValueBytes: MinValueBytes}
+			var report Report
+			if err := a.Run(load, &report); err != nil {
+				t.Fatal(err)
+			}
 
-		err := a.Audit(a.changes, nil)
-		if (err == nil) != (applies == 1) {
-			t.Errorf("the audit of a transfer that was applied %d times: %v", applies, err)
+			isCorrect := applies == 1 || (op == CheckedPut && applies > 1) // a put is idempotent
+			if err := a.Audit(report.Changes, nil); (err == nil) != isCorrect {
+				t.Errorf("%s was applied %d times, and the audit returned %v", op, applies, err)
+			}
 		}
 	}
 }

@@ -68,11 +68,11 @@ const (
 
 	SetMany Op = "Set 500 keys" // call set_many on Django's cache
 
-	Open       Op = "Open"               // pay into each account once, however long that takes
-	Transfer   Op = "Transfer"           // between two random accounts
-	HotCounter Op = "Hot counter"        // add 1 to the same key
-	HotFirst   Op = "Hot account, first" // transfer from a random account to the one with the lowest key
-	HotLast    Op = "Hot account, last"  // like HotFirst, but to the highest key
+	Open       Op = "Open"        // pay into each account once, however long that takes
+	Transfer   Op = "Transfer"    // between two random accounts
+	HotCounter Op = "Hot counter" // add 1 to the same key
+	Shop       Op = "Shop"        // the README's example: book a new order, and take its tickets from the one stock
+	CheckedPut Op = "Checked put" // write a new key, provided that one shared key exists
 )
 
 // SetManyKeys is the number of keys that one SetMany call writes.
@@ -80,7 +80,7 @@ const SetManyKeys = 500
 
 // IsOnAccounts reports whether the operation works on account balances instead of JSON documents.
 func (op Op) IsOnAccounts() bool {
-	return slices.Contains([]Op{Open, Transfer, HotCounter, HotFirst, HotLast}, op)
+	return slices.Contains([]Op{Open, Transfer, HotCounter, Shop, CheckedPut}, op)
 }
 
 // Load is a closed loop: its callers share one client, and each has one call in flight.
@@ -92,7 +92,7 @@ type Load struct {
 	Prefix     string
 	Keys       int
 	ValueBytes int
-	Zipfian    bool // Get and Put choose keys with a Zipfian instead of a uniform distribution
+	Zipfian    bool // Get, Put and Transfer choose keys with a Zipfian instead of a uniform distribution
 	Duration   time.Duration
 	Deadline   time.Duration // of each call; 0 means callTimeout in Go, and none in a script
 	Profile    string        // a file for a CPU profile; empty for none

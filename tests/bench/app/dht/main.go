@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strconv"
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
@@ -113,6 +114,22 @@ func (c dhtClient) Transfer(ctx context.Context, from, to string, amount int64) 
 	_, err := c.client.Atomic(ctx, []record.Operation{
 		{Op: "add", Record: record.Record{Key: from}, By: new(-amount), Min: new(int64(0))},
 		{Op: "add", Record: record.Record{Key: to}, By: new(amount)},
+	})
+	return err
+}
+
+func (c dhtClient) Buy(ctx context.Context, order string, customer int64, stock string, count int64) error {
+	_, err := c.client.Atomic(ctx, []record.Operation{
+		{Op: "put", Record: record.Record{Key: order, Value: strconv.AppendInt(nil, customer, 10)}, IfNoneMatch: "*"},
+		{Op: "add", Record: record.Record{Key: stock}, By: new(-count), Min: new(int64(0))},
+	})
+	return err
+}
+
+func (c dhtClient) PutIfExists(ctx context.Context, key string, number int64, flag string) error {
+	_, err := c.client.Atomic(ctx, []record.Operation{
+		{Op: "put", Record: record.Record{Key: key, Value: strconv.AppendInt(nil, number, 10)}},
+		{Op: "check", Record: record.Record{Key: flag}, IfMatch: "*"},
 	})
 	return err
 }

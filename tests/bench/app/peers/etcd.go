@@ -132,6 +132,44 @@ func (c etcdClient) addAll(ctx context.Context, accounts []string, amounts []int
 	return err
 }
 
+// Buy is a compare-and-swap loop like addAll.
+func (c etcdClient) Buy(ctx context.Context, order string, customer int64, stock string, count int64) error {
+	gets := etcdGets([]string{order, stock})
+	isNew := etcd.Compare(etcd.ModRevision(order), "=", 0)
+	book := etcd.OpPut(order, strconv.FormatInt(customer, 10))
+
+	resp, err := c.client.Txn(ctx).Then(gets...).Commit()
+	for err == nil {
+		var left, revision int64
+		left, revision, err = etcdBalance(resp, 1)
+		switch {
+		case err != nil:
+			return err
+		case resp.Responses[0].GetResponseRange().Count > 0:
+			return fmt.Errorf("%s is booked already", order)
+		case left < count:
+			return fmt.Errorf("%s is sold out", stock)
+		}
+
+		unchanged := etcd.Compare(etcd.ModRevision(stock), "=", revision)
+		take := etcd.OpPut(stock, strconv.FormatInt(left-count, 10))
+		resp, err = c.client.Txn(ctx).If(isNew, unchanged).Then(book, take).Else(gets...).Commit()
+		if err == nil && resp.Succeeded {
+			return nil
+		}
+	}
+	return err
+}
+
+func (c etcdClient) PutIfExists(ctx context.Context, key string, number int64, flag string) error {
+	exists := etcd.Compare(etcd.ModRevision(flag), ">", 0)
+	resp, err := c.client.Txn(ctx).If(exists).Then(etcd.OpPut(key, strconv.FormatInt(number, 10))).Commit()
+	if err == nil && !resp.Succeeded {
+		return fmt.Errorf("%s does not exist", flag)
+	}
+	return err
+}
+
 // etcdBalance returns the result of a transaction's ith get. Both numbers are 0 for a missing key.
 func etcdBalance(resp *etcd.TxnResponse, i int) (balance, revision int64, err error) {
 	found := resp.Responses[i].GetResponseRange().Kvs

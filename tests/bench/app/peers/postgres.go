@@ -69,6 +69,24 @@ func (c postgresClient) Transfer(ctx context.Context, from, to string, amount in
 	return err
 }
 
+// Buy needs no receipt, because the primary key rejects a repeated order. A constraint rejects overselling.
+func (c postgresClient) Buy(ctx context.Context, order string, customer int64, stock string, count int64) error {
+	const buy = `
+		WITH booked AS (INSERT INTO accounts VALUES ($1, $2))
+		UPDATE accounts SET balance = balance - $4 WHERE key = $3`
+	_, err := c.pool.Exec(ctx, buy, order, customer, stock, count)
+	return err
+}
+
+// PutIfExists takes a shared lock, so that the flag cannot be deleted before the commit.
+func (c postgresClient) PutIfExists(ctx context.Context, key string, number int64, flag string) error {
+	tag, err := c.pool.Exec(ctx, `INSERT INTO accounts SELECT $1, $2 FROM accounts WHERE key = $3 FOR SHARE`, key, number, flag)
+	if err == nil && tag.RowsAffected() == 0 {
+		return fmt.Errorf("%s does not exist", flag)
+	}
+	return err
+}
+
 func (c postgresClient) Balances(ctx context.Context, accounts []string) ([]int64, error) {
 	return queryValues[int64](ctx, c, `SELECT key, balance FROM accounts WHERE key = ANY($1) ORDER BY key`, accounts)
 }

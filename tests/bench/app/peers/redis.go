@@ -22,11 +22,27 @@ end
 redis.call('DECRBY', KEYS[1], ARGV[1])
 return redis.call('INCRBY', KEYS[2], ARGV[1])`
 
+const buyScript = `
+if redis.call('EXISTS', KEYS[1]) == 1 then
+	return redis.error_reply(KEYS[1] .. ' is booked already')
+end
+if tonumber(redis.call('GET', KEYS[2])) < tonumber(ARGV[2]) then
+	return redis.error_reply(KEYS[2] .. ' is sold out')
+end
+redis.call('SET', KEYS[1], ARGV[1])
+return redis.call('DECRBY', KEYS[2], ARGV[2])`
+
+const putIfExistsScript = `
+if redis.call('EXISTS', KEYS[2]) == 0 then
+	return redis.error_reply(KEYS[2] .. ' does not exist')
+end
+return redis.call('SET', KEYS[1], ARGV[1])`
+
 // redisClient talks to the primary. Concurrent reads are pipelined. A write takes a connection from a pool, because its
 // WAIT blocks all later commands on that connection.
 type redisClient struct {
-	client      rueidis.Client
-	transferSHA string
+	client rueidis.Client
+	shas   map[string]string // by the script's source
 }
 
 func connectRedis(cluster app.Cluster) (app.Client, error) {
@@ -40,8 +56,14 @@ func connectRedis(cluster app.Cluster) (app.Client, error) {
 		return nil, err
 	}
 
-	sha, err := client.Do(context.Background(), client.B().ScriptLoad().Script(transferScript).Build()).ToString()
-	return redisClient{client, sha}, err
+	shas := map[string]string{}
+	for _, script := range []string{transferScript, buyScript, putIfExistsScript} {
+		shas[script], err = client.Do(context.Background(), client.B().ScriptLoad().Script(script).Build()).ToString()
+		if err != nil {
+			return nil, err
+		}
+	}
+	return redisClient{client, shas}, nil
 }
 
 // write sends commands and a WAIT in one round trip. With "appendfsync always", a replica fsyncs before it sends
@@ -108,7 +130,24 @@ func (c redisClient) Add(ctx context.Context, account string, amount int64) erro
 }
 
 func (c redisClient) Transfer(ctx context.Context, from, to string, amount int64) error {
-	return c.write(ctx, c.client.B().Evalsha().Sha1(c.transferSHA).Numkeys(2).Key(from, to).Arg(strconv.FormatInt(amount, 10)).Build())
+	return c.eval(ctx, transferScript, []string{from, to}, amount)
+}
+
+func (c redisClient) Buy(ctx context.Context, order string, customer int64, stock string, count int64) error {
+	return c.eval(ctx, buyScript, []string{order, stock}, customer, count)
+}
+
+func (c redisClient) PutIfExists(ctx context.Context, key string, number int64, flag string) error {
+	return c.eval(ctx, putIfExistsScript, []string{key, flag}, number)
+}
+
+// eval runs a script that connectRedis has loaded, and waits for the replicas.
+func (c redisClient) eval(ctx context.Context, script string, keys []string, numbers ...int64) error {
+	args := make([]string, len(numbers))
+	for i, number := range numbers {
+		args[i] = strconv.FormatInt(number, 10)
+	}
+	return c.write(ctx, c.client.B().Evalsha().Sha1(c.shas[script]).Numkeys(int64(len(keys))).Key(keys...).Arg(args...).Build())
 }
 
 func (c redisClient) Balances(ctx context.Context, accounts []string) ([]int64, error) {
