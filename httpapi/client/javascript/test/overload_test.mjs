@@ -49,7 +49,7 @@ function stopTime(t) {
 async function startNode(t) {
 	const node = { keys: [], held: [] }
 	const server = createServer({ keepAliveTimeout: 0 }, ({ method, url }, response) => {
-		response.setHeader("DHT-Served-By", "a").setHeader("DHT-Cluster", "c")
+		response.setHeader("DHT-Served-By", "a").setHeader("DHT-Cluster", "c").setHeader("ETag", 7)
 		if (url.startsWith("/db/")) node.keys.push(url.slice("/db/".length))
 		if (url.startsWith("/db/held") || node.isFrozen) node.held.push(response)
 		else if (node.isFull && method === "POST") response.writeHead(503, { "DHT-Error": "no_space" }).end()
@@ -344,6 +344,25 @@ for (const keys of [1, 2200]) {
 	})
 }
 
+test("keeps a lock while a spike of calls fills the queue", patience, async t => {
+	const node = await startNode(t)
+	const advance = stopTime(t)
+	const table = new Table(node.address)
+	const renewals = () => node.keys.filter(key => key === "lock").length - 1
+
+	const isHeld = await table.lock("lock", async lock => {
+		await startPuts(t, table, "held", 1500)
+		for (let second = 1; second <= 4; second++) {
+			await advance(1001)
+			await until(t, () => renewals() >= second)
+			await table.renew("other", 60, { version: 7 }) // Its response follows that of the lock's renewal.
+		}
+		return lock.held
+	}, { ttl: 3 })
+
+	assert.ok(isHeld)
+})
+
 test("serves 10,000 calls that start at once on few connections", patience, async t => {
 	const node = await startNode(t)
 	stopTime(t)
@@ -366,6 +385,28 @@ test("opens the connections for a cold burst to a distant node in two rounds", p
 	}
 
 	await until(t, () => node.held.length >= 58)
+})
+
+test("skips a write that cannot finish, although a later write has the same key", patience, async t => {
+	const node = await startNode(t)
+	const advance = stopTime(t)
+	const table = new Table(node.address)
+	const put = count => startPuts(t, { put: (_, ...rest) => table.put("held", ...rest) }, "", count)
+	await put(192)
+	await until(t, () => node.held.length === 192)
+	const impatient = await put(1)
+	await put(1)
+	await advance(100)
+	await impatient.abort()
+	await advance(10)
+	const fresh = table.put("held", "fresh", { signal: t.signal }).catch(() => {})
+
+	node.held[0].end()
+	await until(t, () => node.held.length === 193)
+
+	assert.equal(node.held[192].req.headers["content-length"], String("fresh".length))
+	node.held[192].end()
+	await fresh
 })
 
 test("starts only one new lookup when many callers give up the same one", patience, async t => {
