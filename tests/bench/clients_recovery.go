@@ -126,6 +126,9 @@ func (b *bench) recoveryTrials(storeName string) (trials []recoveryTrial) {
 
 	for _, language := range []string{"", inNode, inPython} {
 		for _, load := range inLanguage(language, b.appLoads(poolWorkers[language], app.Get, app.Put)) {
+			if language == "" && load.Op == app.Put {
+				load.Callers /= 2 // or the nodes would need about the whole deadline to serve each worker once
+			}
 			add(workerPool, []trigger{stall, crash}, load, time.Second)
 		}
 		// With 64 callers, the capacity would only reflect the distance.

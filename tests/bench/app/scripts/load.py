@@ -170,7 +170,8 @@ class App:
         """Reports whether one of the attempts succeeds before `end`, like Schedule.try in ../offer.go."""
         for _ in range(attempts):
             with contextlib.suppress(asyncio.TimeoutError, dht.TableError):
-                await asyncio.wait_for(self._call(load["Op"]), min(end - time.monotonic(), load["Deadline"] / 1e9))
+                timeout = min(end - time.monotonic(), load["Deadline"] / 1e9)
+                await asyncio.wait_for(self._call(load["Op"]), timeout)
                 return time.monotonic() <= end
         return False
 
