@@ -16,6 +16,8 @@ const maxSessionAge = 3_600_000 // ms
 class Dialer {
 	#fastestDial = slowestDial // ms
 	#networkWait = assumedWait // ms
+	/** @type {number | undefined} */
+	#idleAtFirstDial // the event loop's idle time in ms when the first dial after the last successful one began
 	/** @type {{ticket: Buffer, secureContext: tls.SecureContext, expiresAt: number} | undefined} */
 	#session
 
@@ -41,10 +43,12 @@ class Dialer {
 	dial() {
 		const socket = this.isSecure ? this.#dialTLS() : net.connect({ host: this.host, port: this.port })
 		const begun = performance.now()
-		const idleBefore = performance.eventLoopUtilization().idle
+		// A dial that begins near the end of a stall would pass for one to a distant node, so it counts the earlier dials' wait too.
+		const idleBefore = (this.#idleAtFirstDial ??= performance.eventLoopUtilization().idle)
 
 		// Load must not pass for distance. The fastest dial excludes a busy node, and the idle time a busy event loop.
 		return socket.once(this.readyEvent, () => {
+			this.#idleAtFirstDial = undefined
 			this.#fastestDial = Math.min(this.#fastestDial, performance.now() - begun)
 			const waited = performance.eventLoopUtilization().idle - idleBefore
 			const hasMetStall = waited > 2 * this.#fastestDial

@@ -121,6 +121,20 @@ for (const [cause, { handshakes, isBusy, inFlight }] of Object.entries({
 	})
 }
 
+test("does not take the end of a stall for the node's distance", patience, async t => {
+	const { table, dials, advance } = await setUp(t)
+	for (const ms of [900, 199.5]) {
+		await startPuts(t, table, "held")
+		await advance(ms)
+	}
+	for (const socket of dials) socket.finish()
+	const before = dials.length
+
+	await startPuts(t, table, "k", 200)
+
+	assert.equal(dials.length - before, firstDials)
+})
+
 test("dials past hung handshakes, but only once for each call", patience, async t => {
 	const { table, dials, advance } = await setUp(t)
 	const calls = await startPuts(t, table, "k", 20)
