@@ -67,7 +67,7 @@ func (c *Contention) Join(keys [][]byte) *Contender {
 
 // hotKey returns the index of the key that has more users than all other keys together, or 0 if there is none.
 //
-// Lower keys count double, because their locks yield to other transactions if the hot key decides (see package txn).
+// Lower keys count double, because a conflict on one can cost the attempt if the hot key decides (see package txn).
 // Such a move also costs a copy of the receipt, so it is pointless unless it removes the transaction's bottleneck.
 func hotKey(keys []*keyUse) int {
 	higher := 0

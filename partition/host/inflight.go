@@ -84,7 +84,7 @@ func (ops *inflightOps) admit(caller rpc.Caller, p partition.ID, bytes int, writ
 	ops.lastTicket++
 	w := &inflightOp{ticket: ops.lastTicket, partition: p, write: write, step: step, caller: caller, admittedAt: ops.uptime}
 	// Always admit steps that unlock a key, because the operations waiting for that key may be filling the limits.
-	if step == txn.Resolve || step == txn.Abort {
+	if step == txn.Resolve || step == txn.Abort || step == txn.Yield {
 		return w, nil
 	}
 

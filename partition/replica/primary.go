@@ -50,9 +50,10 @@ type primary struct {
 	// resolving lists the intents whose removal is appended but not committed, in sequence order.
 	// Invariant: log.Commit < seq for each.
 	resolving []resolvingIntent
-	aborted   abortedAttempts // transaction attempts aborted in this term
-	recent    recentKeys      // recently written keys, for validating optimistic reads
-	stored    storedIntents   // intents loaded from the store during recovery
+	aborted   attemptSet    // the attempts aborted in this term
+	yielding  attemptSet    // the attempts whose Decide must not wait for a lock
+	recent    recentKeys    // recently written keys, for validating optimistic reads
+	stored    storedIntents // intents loaded from the store during recovery
 
 	fetchSentAt       health.Instant
 	stepDownSentAt    health.Instant
@@ -181,6 +182,7 @@ func (p *primary) tick() {
 	// Advance the retention mark even without writes, because the next transfer relies on it.
 	p.dedupeRetention.mark(n.cfg.LogRetention, n.now, p.log.Last.Seq)
 	p.aborted.prune(n.Time(n.now))
+	p.yielding.prune(n.Time(n.now))
 	p.advanceRecovery()
 
 	if p.proposed != nil && failpoint.On(failpoint.ForgetUnknown) && n.now.Sub(p.proposed.madeAt) > n.cfg.ResendInterval {

@@ -28,14 +28,38 @@ func (p *primary) placeInQueue(l *keyLock, q *queuedWrite) int {
 	return place
 }
 
-// yieldTo asks for the attempt that holds l to be finished, if key is lower than its anchor and a waiting step holds
-// other locks. The attempt's Decide may be waiting for one of those (T7). The request is made once. If it fails, the
-// lock becomes stuck, which also ends the wait.
-func (p *primary) yieldTo(waiting []*queuedWrite, key []byte, l *keyLock) {
+// requestYield has a Yield step sent for the attempt that holds l, if the key is lower than that attempt's anchor and a
+// waiting step holds other locks. The attempt's Decide may be waiting for one of those (T7). The request is made once. If
+// it is lost, the lock becomes stuck, which also ends the wait.
+func (p *primary) requestYield(l *keyLock, waiting []*queuedWrite) {
 	if !l.Yields || l.isYielding || !slices.ContainsFunc(waiting, (*queuedWrite).holdsLocks) || failpoint.On(failpoint.NeverYield) {
 		return
 	}
 	l.isYielding = true
 	ready := &p.node.out.ready
-	ready.Yielding = append(ready.Yielding, OverdueIntent{Attempt: l.Attempt, Keys: [][]byte{key}})
+	ready.Yielding = append(ready.Yielding, l.Attempt)
+}
+
+// yield keeps the Decide of an attempt from waiting at this primary, now or later. A Decide that finds its key unlocked
+// is in no deadlock, and still commits.
+func (p *primary) yield(t Ticket, s *txn.Step) error {
+	status, err := p.statusOf(&s.Attempt)
+	if err != nil {
+		return err
+	}
+	if status == txn.Done && !failpoint.On(failpoint.ForgetYields) {
+		p.yielding.add(&s.Attempt)
+	}
+
+	for _, l := range p.locks {
+		l.queue = slices.DeleteFunc(l.queue, func(q *queuedWrite) bool {
+			isItsDecide := q.step != nil && q.step.Kind == txn.Decide && q.step.Attempt.ID == s.Attempt.ID
+			if isItsDecide {
+				p.replyBusy(q.ticket)
+			}
+			return isItsDecide
+		})
+	}
+	p.node.out.complete(Completion{Ticket: t, Reply: &txn.Reply{}})
+	return nil
 }

@@ -99,8 +99,8 @@ func TestIntentYieldsOnceToStepsThatHoldLocks(t *testing.T) {
 			s.startAll(c.steps...)
 
 			var got []uint64
-			for _, o := range s.n.Ready().Yielding {
-				got = append(got, o.Attempt.ID.Counter)
+			for _, attempt := range s.n.Ready().Yielding {
+				got = append(got, attempt.ID.Counter)
 			}
 			if !slices.Equal(got, c.want) {
 				t.Errorf("the attempts %v must yield, want %v", got, c.want)
@@ -109,7 +109,36 @@ func TestIntentYieldsOnceToStepsThatHoldLocks(t *testing.T) {
 	}
 }
 
-// An attempt that yields has lost its lower keys, but its Decide stays in the anchor's queue.
+func TestYieldingDecideNeverWaitsButCommitsIfItsKeyIsFree(t *testing.T) {
+	decide := func() *txn.Step { return holdingLocks(decideOf(2)) }
+	for name, c := range map[string]struct {
+		before, after []*txn.Step // the Yield step
+		want          txn.Status
+	}{
+		"already queued":  {[]*txn.Step{prepareOf(1), decide()}, nil, txn.Busy},
+		"arriving later":  {[]*txn.Step{prepareOf(1)}, []*txn.Step{decide()}, txn.Busy},
+		"the key is free": {nil, []*txn.Step{decide()}, txn.Done},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStepper(t)
+			s.startAll(c.before...)
+			yield := decideOf(2)
+			yield.Kind = txn.Yield
+			if err := s.n.Step(99, yield, StepLookups{}, s.n.now, 0); err != nil {
+				t.Fatal(err)
+			}
+			s.startAll(c.after...)
+
+			_, isWritten := s.n.replicas[0].primary.pending["k"]
+			got, hasReply := s.replies()[2]
+			if !hasReply || got != c.want || isWritten != (c.want == txn.Done) {
+				t.Errorf("the Decide has a reply: %v, the status %d, and a write: %v; want status %d", hasReply, got, isWritten, c.want)
+			}
+		})
+	}
+}
+
+// An aborted attempt may have lost its other keys, but its Decide stays in the anchor's queue.
 func TestDecideThatIsAbortedWhileQueuedWritesNothing(t *testing.T) {
 	s := newStepper(t)
 	abort := decideOf(2)

@@ -147,7 +147,7 @@ func TestMalformedStepsAreRefused(t *testing.T) {
 	for name, change := range map[string]func(*Steps){
 		"too many":          func(q *Steps) { q.Steps = slices.Repeat(q.Steps[:1], txn.MaxLines+1) },
 		"none":              func(q *Steps) { q.Steps = nil },
-		"of no kind":        func(q *Steps) { q.Steps[0].Kind = txn.Check + 1 },
+		"of no kind":        func(q *Steps) { q.Steps[0].Kind = txn.Yield + 1 },
 		"without a term":    func(q *Steps) { q.Steps[0].Term = 0 },
 		"with an import in": func(q *Steps) { q.Steps[0].Line.Op.Kind = partition.OpImport },
 	} {

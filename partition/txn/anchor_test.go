@@ -54,8 +54,8 @@ func TestCoordinatorDecidesAtHotKeyAndKeepsReceiptAtLowestKey(t *testing.T) {
 			expect("commit guarding a1"),
 		}},
 		{name: "two lost attempts end the moving", keys: "ab", want: "committed 0 0", rounds: []round{
-			expect("lock guarding a1"), expect("decide b1", status(Aborted)), expect("release a1"),
-			expect("lock guarding a2"), expect("decide b2", status(Aborted)), expect("release a2"),
+			expect("lock guarding a1"), expect("decide b1", busy), expect("release a1"),
+			expect("lock guarding a2"), expect("decide b2", busy), expect("release a2"),
 			expect("lock b3"), expect("decide a3"), expect("commit b3"),
 		}},
 		{name: "a cluster with an older node", keys: "ab", level: MoveLevel - 1, want: "committed 0 0", rounds: []round{

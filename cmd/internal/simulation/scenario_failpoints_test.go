@@ -89,7 +89,8 @@ func TestPlantedFaultsInReceiptSweepAreCaught(t *testing.T) {
 
 func TestPlantedFaultsInMovedAnchorsAreCaught(t *testing.T) {
 	for _, rule := range []failpoint.Rule{
-		failpoint.NeverYield, failpoint.PrepareAgain, failpoint.StaleReceipt, failpoint.SkipCopy, failpoint.RejectAnywhere, failpoint.MissUncopied,
+		failpoint.NeverYield, failpoint.ForgetYields,
+		failpoint.PrepareAgain, failpoint.StaleReceipt, failpoint.SkipCopy, failpoint.RejectAnywhere, failpoint.MissUncopied,
 	} {
 		t.Run(string(rule), func(t *testing.T) {
 			failpoint.Set(t, rule)
