@@ -84,6 +84,9 @@ func (b *bench) closedLoopRate(s *store, load app.Load) (calls float64) {
 	b.scope("capacity", func(b *bench) {
 		r := b.appRow("", s, load)
 		b.runRound(r, time.Second/2)
+		if b.clientRoundTrip > 0 {
+			b.runRound(r, 3*time.Second) // a distant client needs longer to open its connections
+		}
 		calls = rate(b.runRound(r, time.Second))
 	})
 	return calls
