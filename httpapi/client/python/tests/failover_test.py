@@ -213,7 +213,6 @@ class FailoverTest(unittest.TestCase):
         while self.table.get("k") != b"1":
             time.sleep(0.01)
 
-    @mock.patch("dht._balancer._SPREAD_AFTER", 1)
     @mock.patch("dht._balancer._SPREAD_SLACK", PATIENCE)
     @mock.patch("dht._balancer._SPREAD_TIMEOUT", PATIENCE)
     def test_forked_worker_picks_its_own_node(self) -> None:
