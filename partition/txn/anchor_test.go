@@ -26,6 +26,15 @@ func TestCoordinatorDecidesAtHotKeyAndKeepsReceiptAtLowestKey(t *testing.T) {
 			expect("try d1, try yielding b1, try guarding a1", result(version(1)), result(version(2)), result(version(3))),
 			expect("decide c1", result(version(4))), expect("commit d1, commit b1, commit guarding a1"),
 		}},
+		{name: "the first wait holds no lock", keys: "abc", hotKey: "c", want: "committed 0 0 0", rounds: []round{
+			expect("try yielding b1, try guarding a1", done, busy), expect("release b1"), expect("lock guarding a1"),
+			expect("try yielding b1"), expect("decide c1"), expect("commit b1, commit guarding a1"),
+		}},
+		{name: "later waits keep the lock order", keys: "abc", hotKey: "c", want: "committed 0 0 0", rounds: []round{
+			expect("try yielding b1, try guarding a1", done, busy), expect("release b1"), expect("lock guarding a1"),
+			expect("try yielding b1", busy), expect("release a1"), expect("lock yielding b1"), expect("lock guarding a1"),
+			expect("decide c1"), expect("commit b1, commit guarding a1"),
+		}},
 		{name: "a failed Prepare is recorded at the lowest key", keys: "ab", want: "refused failed 0", rounds: []round{
 			expect("lock guarding a1", failed), expect("refuse a2"),
 		}},
