@@ -53,6 +53,7 @@ async function startNode(t) {
 		if (url.startsWith("/db/")) node.keys.push(url.slice("/db/".length))
 		if (url.startsWith("/db/held") || node.isFrozen) node.held.push(response)
 		else if (node.isFull && method === "POST") response.writeHead(503, { "DHT-Error": "no_space" }).end()
+		else if (node.isUnready && url === "/readyz") response.writeHead(503).end()
 		else response.end("1")
 	})
 	t.after(() => server.close().closeAllConnections())
@@ -322,6 +323,7 @@ for (const [kind, { call, end, moved }] of Object.entries({
 })) {
 	test(`keeps other calls at a busy node after ${kind}`, patience, async t => {
 		const [first, second] = [await startNode(t), await startNode(t)]
+		second.isUnready = true // Otherwise the table may pick it at random when it spreads.
 		const advance = stopTime(t)
 		const table = new Table([first.address, second.address], { timeout: 2 })
 		await table.get("other")
