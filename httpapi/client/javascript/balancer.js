@@ -7,8 +7,7 @@ import { afterRunning, hungAfter, now } from "./waiting.js"
 
 /** @import { Message, Reply, Transport } from "./transport.js" */
 
-const probeTimeout = 2 // seconds after which a node that has not answered a probe is silent
-const probeInterval = 2 // least seconds from one probe of a node to the next
+const probeTimeout = 2 // seconds after which a node that has not answered a probe is silent, and may get the next
 const avoidFailed = 10 // seconds for which new calls prefer other nodes to one that has failed a request
 const avoidSick = 60 // the same for one that was silent, or has said that the cluster bypasses it
 const spreadCalls = 5 // After so many calls, a table picks a node at random.
@@ -309,7 +308,7 @@ class Balancer {
 	async #probe(endpoint, seconds, done, isWatch = false) {
 		const sender = isWatch ? "watch" : "call"
 		const kind = seconds < probeTimeout ? "brief" : sender
-		if (this.size === 1 || endpoint.showsLife || now() - endpoint.probedAt[kind] < probeInterval) return
+		if (this.size === 1 || endpoint.showsLife || now() - endpoint.probedAt[kind] < probeTimeout) return
 		endpoint.probedAt[kind] = now()
 		await endpoint.get(isCrossOrigin(endpoint.node) ? clientPath : "/healthz", seconds, done)
 	}

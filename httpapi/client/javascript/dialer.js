@@ -7,14 +7,15 @@ import process from "node:process"
 import tls from "node:tls"
 import { urlToHttpOptions } from "node:url"
 
+import { hungAfter } from "./waiting.js"
+
 const dialCost = { tls: 2, tcp: 0.1 } // ms of CPU, roughly
 const assumedWait = 15 // ms that a dial is assumed to wait for the network, until one has been measured
-const slowestDial = 250 // ms that distance alone can explain
 const maxSessionAge = 3_600_000 // ms
 
 /** Opens connections to one node. */
 class Dialer {
-	#fastestDial = slowestDial // ms
+	#fastestDial = hungAfter * 1000 // ms; distance alone cannot explain a slower one
 	#networkWait = assumedWait // ms
 	/** @type {number | undefined} */
 	#idleAtFirstDial // the event loop's idle time in ms when the first dial after the last successful one began

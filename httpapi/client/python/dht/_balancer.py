@@ -20,8 +20,7 @@ from ._request import _ELSEWHERE, _GET_READY, _Answer
 from ._transport import _PROBE_AFTER, _Exchange, _probe_head
 from ._waiting import _T, _Stopwatch
 
-_PROBE_TIMEOUT = 2  # seconds after which a node that has not answered a probe is silent
-_PROBE_INTERVAL = 2  # least seconds from one probe of a node to the next
+_PROBE_TIMEOUT = 2  # seconds after which a node that has not answered a probe is silent, and may get the next
 _AVOID_FAILED = 10  # seconds for which new calls prefer other nodes to one that has failed a request
 _AVOID_SICK = 60  # the same for one that was silent, or has said that the cluster bypasses it
 _SPREAD_CALLS = 5  # After so many calls, a process picks a node at random.
@@ -233,7 +232,7 @@ class _Balancer:
         kind = "brief" if timeout < _PROBE_TIMEOUT else sender
         endpoint = min(endpoints, key=lambda one: one.probed_at[kind])
         begun = time.monotonic()
-        if endpoint.shows_life() or begun - endpoint.probed_at[kind] < _PROBE_INTERVAL:
+        if endpoint.shows_life() or begun - endpoint.probed_at[kind] < _PROBE_TIMEOUT:
             return
 
         endpoint.probed_at[kind] = begun

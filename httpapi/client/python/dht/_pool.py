@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Optional, get_args
 
 from ._queue import _HUNG_AFTER, _Turns, _Waiter
 from ._request import _Lane
+from ._slots import _MAX_REQUESTS
 
 if TYPE_CHECKING:
     from ._network import _Connection
 
-_NEAR_DIALS = 4  # concurrent dials per lane to a nearby node
-_FAR_DIALS = 64  # the same to the most distant node
-_MAX_DIAL_TURN = 2  # seconds; while dials hang or are slow, their turns grow to this
+_NEAR_DIALS = 4  # concurrent dials per lane to a nearby node; a distant one gets up to _MAX_REQUESTS
+_MAX_HANG = 2  # most seconds that a dial keeps its turn, or that the work of a cancelled call continues
 _DIAL_COST = 0.0015  # seconds; roughly the CPU time of a handshake
 
 # A write that is sent just as the node closes the connection has an unknown outcome, so the client stops
@@ -43,9 +43,9 @@ class _Pool:
         self.idle: list[_Connection] = []
         self.hung_after = _HUNG_AFTER  # in seconds; longer for a distant node
         self._quickest_dial = math.inf  # in seconds
-        self._window = _FAR_DIALS  # concurrent dials that the recent outcomes allow
+        self._window = _MAX_REQUESTS  # concurrent dials that the recent outcomes allow
         self._ceiling = 1  # concurrent dials that the node's distance justifies
-        self._lanes = {lane: _Turns(1, _MAX_DIAL_TURN) for lane in get_args(_Lane)}
+        self._lanes = {lane: _Turns(1, _MAX_HANG) for lane in get_args(_Lane)}
 
     def put(self, connection: _Connection) -> None:
         connection.expires_at = time.monotonic() + (_MAX_UNUSED if connection.is_new else _MAX_IDLE)
@@ -137,9 +137,9 @@ class _Pool:
             delay = seconds - (time.thread_time() - cpu_before)
             self._ceiling = max(_NEAR_DIALS, int(delay / _DIAL_COST))
 
-        self._set_window(min(self._window + 1, _FAR_DIALS))
+        self._set_window(min(self._window + 1, _MAX_REQUESTS))
         for turns in self._lanes.values():
-            turns.duration = max(self.hung_after, min(2 * seconds, _MAX_DIAL_TURN))
+            turns.duration = max(self.hung_after, min(2 * seconds, _MAX_HANG))
         return connection
 
     def _set_window(self, window: int) -> None:
