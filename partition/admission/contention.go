@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
@@ -65,29 +66,19 @@ func (c *Contention) Join(keys [][]byte) *Contender {
 	return t
 }
 
-// hotKey returns the index of the key that has more users than all other keys together, or 0 if there is none.
-//
-// Lower keys count double, because a conflict on one can cost the attempt if the hot key decides (see package txn).
-// Such a move also costs a copy of the receipt, so it is pointless unless it removes the transaction's bottleneck.
+// hotKey returns the index of the key that has more users than all other keys together, or 0 if there is none. Deciding
+// at another key than the lowest costs a copy of the receipt and may cost the attempt (see package txn), so it is
+// pointless unless it removes the transaction's bottleneck.
 func hotKey(keys []*keyUse) int {
-	higher := 0
+	all := 0
 	for _, use := range keys {
-		higher += use.users
+		all += use.users
 	}
-
-	lower := 0
-	for i, use := range keys {
-		higher -= use.users
-		if use.users > 2*lower+higher {
-			return i
-		}
-		lower += use.users
-	}
-	return 0
+	return max(slices.IndexFunc(keys, func(use *keyUse) bool { return use.users > all-use.users }), 0)
 }
 
 // HotKey returns the index of the key that the transaction should not lock, judging by the other transactions at Join. It
-// is 0, the lowest key, unless another key is far more contended.
+// is 0, the lowest key, unless another key is more contended than all the rest.
 func (t *Contender) HotKey() int { return t.hotKey }
 
 // Leave ends the transaction's use of its keys. wasWasteful reports that it failed, or spent much work on conflicts.

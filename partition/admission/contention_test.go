@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestHotKeyHasFarMoreUsersThanAllOtherKeys(t *testing.T) {
+func TestHotKeyHasMoreUsersThanAllOtherKeysTogether(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		others []string // the keys of the running transactions
@@ -17,8 +17,8 @@ func TestHotKeyHasFarMoreUsersThanAllOtherKeys(t *testing.T) {
 		{"a hot key that sorts last", []string{"c", "c"}, 2},
 		{"two equally hot keys", []string{"b c", "b c", "b c"}, 0},
 		{"a hot key, and a higher one that is split", []string{"b c", "b c2", "b c"}, 1},
-		{"twice the users of the lower keys", []string{"a c", "b c", "c", "c"}, 0},
-		{"over twice the users of the lower keys", []string{"a c", "b c", "c", "c", "c"}, 2},
+		{"as many users as the other keys", []string{"a c", "b c"}, 0},
+		{"more users than the other keys", []string{"a c", "b c", "c"}, 2},
 	} {
 		var contention Contention
 		for _, keys := range c.others {
