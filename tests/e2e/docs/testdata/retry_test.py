@@ -8,6 +8,7 @@ import os
 import signal
 import sys
 import unittest
+import urllib.request
 from collections.abc import Callable, Iterator
 from unittest import mock
 
@@ -22,6 +23,10 @@ table = wrapper.table
 def frozen_node() -> Iterator[None]:
     os.kill(PID, signal.SIGSTOP)
     try:
+        # The signal stops the node's threads one by one, and the last could still answer a request.
+        with contextlib.suppress(OSError):
+            for _ in range(1000):
+                urllib.request.urlopen(f"http://{ADDRESS}/healthz", timeout=0.3).close()
         yield
     finally:
         os.kill(PID, signal.SIGCONT)
