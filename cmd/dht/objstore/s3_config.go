@@ -151,7 +151,8 @@ func readProfileWith(getenv func(string) string, options ini.LoadOptions) (map[s
 	for _, section := range []string{name, "profile " + name, "services " + profile["services"]} {
 		for _, line := range config.Section(section).Key("s3").NestedValues() {
 			setting, value, _ := strings.Cut(line, "=")
-			if setting = strings.TrimSpace(setting); setting == "endpoint_url" || setting == "use_dualstack_endpoint" {
+			setting = strings.TrimSpace(setting)
+			if setting == "endpoint_url" || setting == "use_dualstack_endpoint" {
 				profile[setting] = strings.TrimSpace(value)
 			}
 		}
