@@ -60,9 +60,10 @@ func (d *discovery) bootstrap(ctx context.Context) {
 	}
 
 	err := d.node.changes.run(ctx, func(context.Context, context.Context) error {
-		if d.status().state != stateDone {
-			d.enterState(stateBootstrapped)
+		if d.status().state == stateDone { // a join or leave has held the lock first
+			return nil
 		}
+		d.enterState(stateBootstrapped)
 		return d.node.onBootstrap()
 	})
 	if err != nil {

@@ -228,7 +228,7 @@ func (d *discovery) run(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case mbr != d.node.membership(): // an operator has moved the node meanwhile
+		case mbr != d.node.membership(), d.status().state == stateDone: // an operator has moved the node meanwhile
 		case found.claimed && !d.hasJoinFlag() && hasOperatorJoinedPeer(ctx, mbr):
 			d.node.log.Warn("another cluster lists this node as a member, but an operator has since joined other nodes to this node. " +
 				"To merge the clusters, run dht join for each node of this cluster. To keep them apart, " +

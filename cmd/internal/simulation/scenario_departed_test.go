@@ -1,9 +1,13 @@
 package simulation
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -44,6 +48,44 @@ func TestDepartedNodeStaysNotReadyAcrossRestarts(t *testing.T) {
 		c.awaitReady(c.node("a"))
 		c.standAlone("a")
 		c.awaitReady(c.node("a"))
+	})
+}
+
+// The node that has bootstrapped a cluster keeps polling its --join addresses. A poll that outlasts the node's leave finds
+// no cluster. If the node then bootstrapped again, it would become ready with only some of the keys.
+func TestDepartedNodeStaysNotReadyIfDiscoveryPollOutlastsLeave(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		var leaver atomic.Pointer[Node]
+		isStandalone := func() bool { return leaver.Load() != nil && leaver.Load().Membership().IsStandalone() }
+		polling, left := make(chan struct{}), make(chan struct{})
+		notePoll := sync.OnceFunc(func() { close(polling) })
+
+		join := withJoin("a:1", "b:1")
+		a := c.open("a", join, func(cfg *Config) {
+			cfg.Lookup = func(context.Context, string) ([]netip.Addr, error) {
+				if isStandalone() {
+					notePoll()
+					<-left
+				}
+				return nil, errors.New("no such host")
+			}
+		})
+		c.open("b", join)
+		c.awaitOneCluster("a", "b")
+		time.Sleep(2 * node.BootstrapDelay)
+
+		c.net.onSend(func(from string) { // delays the leave's last step, which asks b whether it has settled
+			if from == "a:1" && isStandalone() {
+				<-polling
+			}
+		})
+		leaver.Store(a)
+		c.leave("a")
+		time.Sleep(2 * node.BootstrapDelay) // until a has forgotten the last calls of b
+		close(left)
+
+		time.Sleep(2 * node.BootstrapDelay)
+		c.expectErrorWithin(0, "ready", a.Ready, "has left its cluster")
 	})
 }
 
