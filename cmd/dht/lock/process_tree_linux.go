@@ -28,7 +28,8 @@ func listProcesses() (all []processEntry) {
 	return all
 }
 
-// terminateWithParent returns attributes that make the kernel send SIGTERM to the child if this process dies.
+// terminateWithParent returns attributes that make the kernel send SIGTERM to the child if this process dies. The child
+// may get the signal more than once, because it passes from one dying thread to the next.
 func terminateWithParent() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 }

@@ -64,8 +64,9 @@ func TestCLIPromptAbortsOnFirstInterrupt(t *testing.T) {
 func TestCLILockLeavesNothingRunning(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
-	// The job signals dht, whose process ID it gets, and then reports SIGTERM. It ends by itself after a minute.
-	const job = `trap "echo stopped; exit" TERM; kill -$1 $2; for i in $(seq 600); do sleep 0.1; done`
+	// The job signals dht, whose process ID it gets, and then reports the first SIGTERM. Linux may send one for each thread of
+	// a killed dht. The job ends by itself after a minute.
+	const job = `trap 'trap "" TERM; echo stopped; exit' TERM; kill -$1 $2; for i in $(seq 600); do sleep 0.1; done`
 	for signal, command := range map[string]string{
 		"TERM": `sh -c "$0" job TERM $PPID; true`, // a script's child
 		"KILL": `exec sh -c "$0" job KILL $PPID`,
