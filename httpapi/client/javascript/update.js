@@ -129,11 +129,14 @@ class RetryTurns {
 	async take(key, until, signal) {
 		const turn = this.#ofKeys.get(key) ?? new Semaphore(1, () => this.#ofKeys.delete(key))
 		this.#ofKeys.set(key, turn)
-		const ticket = new Ticket(signal, key)
+		const ticket = new Ticket(signal)
 		if (!ticket.tryAcquire(turn) && !(await ticket.wait(turn, until))) return undefined
 
-		ticket.stallTimer = after(hungAfter, () => ticket.releaseAll())
-		return () => ticket.end(signal?.aborted || now() >= until)
+		const expiry = after(hungAfter, () => ticket.releaseAll())
+		return () => {
+			clearTimeout(expiry)
+			ticket.end(signal?.aborted || now() >= until)
+		}
 	}
 }
 

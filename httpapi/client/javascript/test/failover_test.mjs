@@ -273,8 +273,9 @@ test("lets no writes at a silent node hold up the calls behind them", patience, 
 
 		const calls = Array.from({ length: 300 }, (_, i) => write(table, i).catch(() => {}))
 
-		assert.deepEqual(await Promise.all(calls.slice(192)), Array(108).fill(2), name)
-		assert.equal(stuck, 192, name)
+		const limit = name === "small batch" ? 256 : 192 // The other calls queue for one key.
+		assert.deepEqual(await Promise.all(calls.slice(limit)), Array(300 - limit).fill(2), name)
+		assert.equal(stuck, limit, name)
 	}
 })
 

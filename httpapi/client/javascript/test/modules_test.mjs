@@ -79,8 +79,14 @@ test("lets calls pass stalled requests up to a limit, and ends the others on tim
 	const afterTimersUpTo = seconds => fireUpTo(seconds).then(() => calls)
 
 	const queue = new Queue()
-	const hang = () => new Promise(() => calls.sent++)
-	for (let i = 0; i < 2100; i++) queue.run({ method: "POST", path: `/db/${i}` }, 4000, hang).catch(() => calls.failed++)
+	function hang(request) {
+		calls.sent++
+		return new Promise(() => setTimeout(() => queue.noteStall(request), 1000))
+	}
+	for (let i = 0; i < 2100; i++) {
+		const request = { method: "POST", path: `/db/${i}` }
+		queue.run(request, 4000, () => hang(request)).catch(() => calls.failed++)
+	}
 
 	assert.deepEqual(await afterTimersUpTo(0), { sent: 256, failed: 0 })
 	assert.deepEqual(await afterTimersUpTo(1), { sent: 512, failed: 0 })
@@ -111,25 +117,25 @@ test("lets other calls pass the batches of a locked key, but not one import anot
 	start("import", 500, i => ({ keys: Array.from({ length: 100 }, (_, line) => `${i}/${line}`) }))
 	for (let second = 0; second < 5; second++) await fireUpTo(1)
 
-	// 64 of the locked batches have released their slots to the other batches and the counts.
-	assert.deepEqual(sent, { locked: 192, other: 10, count: 10, single: 10, import: 44 })
+	// The counts and the import share the places of one key.
+	assert.deepEqual(sent, { locked: 192, other: 10, count: 10, single: 10, import: 182 })
 })
 
-test("keeps at most 256 batches open when all of them stall", async t => {
+test("opens few further batches when all of them stall", async t => {
 	const fireUpTo = fakeTimers(t)
 	const queue = new Queue()
 	const open = new Map()
 	for (let i = 0; i < 2000; i++) {
-		const request = { method: "POST", path: "/db", keys: [`k${i}`] }
+		const request = { method: "POST", path: "/db", keys: Array.from({ length: 32 }, (_, line) => `${i}/${line}`) }
 		void queue.run(request, 4000, () => new Promise(respond => open.set(request, respond)))
 	}
 
 	for (let wave = 0; wave < 3; wave++) {
 		for (let second = 0; second < 10; second++) {
 			for (const request of open.keys()) queue.noteStall(request)
-			await fireUpTo(1)
+			await fireUpTo(1001)
 		}
-		assert.equal(open.size, 256)
+		assert.equal(open.size, 256 + 2048 / 32)
 
 		open.forEach(respond => respond())
 		open.clear()
@@ -314,6 +320,7 @@ test("recovers from a stall although writes to one key are retried", async t => 
 for (const [calls, requestOf] of Object.entries({
 	reads: key => ({ method: "GET", path: `/db/${key}` }),
 	batches: key => ({ method: "POST", path: "/db", keys: [key] }),
+	transactions: key => ({ method: "POST", path: "/db?atomic", keys: [key, `order${Math.random()}`] }),
 })) {
 	test(`lets calls pass 6000 ${calls} of 30 locked keys`, async t => {
 		const advance = simulateTime(t)
@@ -326,16 +333,30 @@ for (const [calls, requestOf] of Object.entries({
 
 		assert.ok(await other)
 	})
+
+	test(`lets ${calls} pass those that keep timing out on locked keys`, async t => {
+		const advance = simulateTime(t)
+		const load = new Load()
+		void offer(3000, 3, i => load.call("locked", 0.25, requestOf(`locked${i % 5}`)))
+		const goodput = offer(100, 2, i => load.call("other", 0.11, requestOf(`k${i}`)))
+		await advance(4)
+
+		assert.equal(await goodput, 100)
+	})
 }
 
-test("lets calls pass those that keep timing out on locked keys", async t => {
+test("lets a batch pass those that share one of its keys and wait for another", async t => {
 	const advance = simulateTime(t)
 	const load = new Load()
-	void offer(3000, 3, i => load.call(`locked${i % 5}`, 0.25))
-	const goodput = offer(100, 2, i => load.call(`k${i}`, 0.11))
-	await advance(4)
+	const batchWith = key => load.call(key, 60, { method: "POST", path: "/db", keys: ["common", key] })
+	void batchWith("locked")
+	await advance(0.5)
+	for (let i = 0; i < 20; i++) void batchWith("locked")
 
-	assert.equal(await goodput, 100)
+	const other = batchWith("other")
+	await advance(0.2)
+
+	assert.ok(await Promise.race([other, false]))
 })
 
 test("lets calls pass a request for their key that hangs", async t => {
