@@ -60,13 +60,12 @@ async function sendMerged(node, message, control) {
 function sendAlone(node, message, control) {
 	const { pool } = connectionsTo(node)
 	return new Promise((resolve, reject) => {
-		let hasConnected = false
 		let isWritten = false
 		let hasEnded = false // by an error, or by a response such as a dismissal
 		/** @param {unknown} cause */
 		const fail = cause => {
 			hasEnded = true
-			reject(failureOf(cause, !hasConnected || !isWritten))
+			reject(failureOf(cause, !isWritten))
 		}
 
 		/** @type {http.ClientRequest} */
@@ -77,7 +76,11 @@ function sendAlone(node, message, control) {
 			return fail(error)
 		}
 
-		request.on("socket", () => (hasConnected = true))
+		// The requests of one turn of the event loop leave together. The nodes then wake up less often, and need half the CPU.
+		request.on("socket", () => setImmediate(() => {
+			isWritten = !hasEnded
+			if (isWritten) request.end(message.body)
+		}))
 		request.on("error", fail)
 		request.on("upgrade", (_, socket) => {
 			// Without this listener, the request would end with neither a response nor an error.
@@ -98,15 +101,9 @@ function sendAlone(node, message, control) {
 			else fail(new Error(`a proxy has encoded it with ${encoding}: make it honour Accept-Encoding`))
 		})
 		control.onAbort(() => {
-			const awaitsResponse = hasConnected && isWritten && !hasEnded
+			const awaitsResponse = isWritten && !hasEnded
 			if (awaitsResponse && pool.drain(request, message)) fail(control.reason)
 			else request.destroy(control.reason) // After the end of the response, this spares the connection.
-		})
-
-		// The requests of one turn of the event loop leave together. The nodes then wake up less often, and need half the CPU.
-		setImmediate(() => {
-			isWritten = !hasEnded
-			if (isWritten) request.end(message.body)
 		})
 	})
 }
