@@ -371,6 +371,35 @@ test("lets calls pass a request for their key that hangs", async t => {
 	assert.equal(successesOf(await calls), 100)
 })
 
+test("sends a call for a slow key although stalled batches have all their places", async t => {
+	const advance = simulateTime(t)
+	const load = new Load()
+	for (let i = 0; i < 100; i++) {
+		void load.call("locked", 60, { method: "POST", path: "/db", keys: Array.from({ length: 32 }, (_, line) => `${i}/${line}`) })
+	}
+	await advance(1.5)
+	void load.call("locked", 60, { method: "POST", path: "/db/k" })
+	await advance(0.5)
+
+	const call = load.call("k", 0.2)
+	await advance(0.2)
+
+	assert.ok(await call)
+})
+
+test("sends the calls that wait for a stuck key once it gets a response", async t => {
+	const advance = simulateTime(t)
+	const load = Object.assign(new Load(), { serviceTime: 0.5 })
+	void load.call("k", 60)
+	await advance(0.3)
+	for (let i = 0; i < 4; i++) void load.call("locked", 60, { method: "POST", path: "/db/k" })
+
+	const call = load.call("k", 1)
+	await advance(1)
+
+	assert.ok(await call)
+})
+
 test("sends no call that has timed out in the queue", async t => {
 	const advance = simulateTime(t)
 	const load = new Load()
