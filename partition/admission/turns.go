@@ -23,7 +23,7 @@ import (
 
 const (
 	// minLocksForTurn is the number of locks from which a transaction waits for its turn. An attempt with n locks
-	// releases at most n(n-1)/2 because of conflicts, so a smaller one cannot cost much more than it normally does.
+	// releases at most about n²/2 because of conflicts, so a smaller one cannot cost much more than it normally does.
 	minLocksForTurn = 4
 	// initialTurns is the limit of a group that has been idle. It is low, because a backlog arrives all at once after a
 	// stall, long before its first transaction reports any waste.
