@@ -1,13 +1,18 @@
 package kv_test
 
 import (
+	"bytes"
+	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
+	"pipelinedht/partition/txn"
 )
 
 const large = 1 << 20
@@ -70,6 +75,45 @@ func TestAdmissionCountsLargeValues(t *testing.T) {
 				if err := operations[name].run(c); err != nil {
 					t.Errorf("%s: %v", name, err)
 				}
+			}
+		})
+	}
+}
+
+// stuckKeys is a Table whose transactions never end if their first key begins with "stuck".
+type stuckKeys struct{ *fakeTable }
+
+func (s stuckKeys) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
+	if bytes.HasPrefix(req.Lines[0].Op.Key, []byte("stuck")) {
+		<-ctx.Done()
+	}
+	return s.fakeTable.Transact(ctx, req)
+}
+
+func TestTransactionIsAdmittedBesideBacklogsOnOtherKeys(t *testing.T) {
+	const backlog, hotKeys = 1000, 3
+	// With little memory, transactions that read have a lower limit than the others.
+	for name, limits := range map[string]kv.Limits{"transaction put": {}, "transaction get": {LargeBytes: 64 << 20}} {
+		synctest.Test(t, func(t *testing.T) {
+			table := stuckKeys{&fakeTable{cluster: ownCluster}}
+			s := kv.New(kv.Config{Table: table, Cluster: table, Limits: limits})
+			transact := func(ctx context.Context, key string) error {
+				return operations[name].run(call{ctx, s, kv.Caller{}, key, nil})
+			}
+
+			for range 2 { // the second time shows that the backlog has released its slots
+				ctx, cancel := context.WithCancel(t.Context())
+				for i := range backlog {
+					go func() { _ = transact(ctx, fmt.Sprint("stuck", i%hotKeys)) }()
+				}
+				synctest.Wait()
+
+				began := time.Now()
+				if err := transact(ctx, "other"); err != nil || time.Since(began) > 0 {
+					t.Errorf("%s on another key: got %v after %v, want success at once", name, err, time.Since(began))
+				}
+				cancel()
+				synctest.Wait()
 			}
 		})
 	}

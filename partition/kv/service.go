@@ -48,14 +48,15 @@ type Service struct {
 
 	// Resource budgets shared by all clients; see limits.go.
 	requests     *admission.Budget // calls of the Table for single keys, batches and transactions
-	transactions *admission.Budget // transactions in flight
-	readers      *admission.Budget // transactions in flight that contain gets
 	memory       *admission.Budget // bytes of large values that are being received or sent
 	woken        *admission.Budget // long polls that have been woken, while they execute
 	pages        *admission.Budget // pages that the Table is working on
 	largeScans   *admission.Budget // scans with large pages, and snapshots
 	counts       *admission.Budget // counts in progress
 	sizings      *admission.Budget // calls of Sizes in progress
+
+	transactions *admission.KeyBudget // transactions in flight
+	readers      *admission.KeyBudget // transactions in flight that contain gets
 
 	// Memory limits for requests that wait by design.
 	pollMemory  *semaphore.Weighted // bytes of long polls
@@ -78,8 +79,8 @@ func New(cfg Config) *Service {
 		log:     requestLog{access: cfg.AccessLog, handler: logger.Handler(), sampled: logsample.Logger(logger)},
 
 		requests:     admission.NewBudget(limits.Requests),
-		transactions: admission.NewBudget(max(limits.Requests/4, 1)),
-		readers:      admission.NewBudget(max(limits.LargeBytes/2/txn.MaxReadBytes, 1)),
+		transactions: admission.NewKeyBudget(max(limits.Requests/4, 1)),
+		readers:      admission.NewKeyBudget(max(limits.LargeBytes/2/txn.MaxReadBytes, 1)),
 		memory:       admission.NewBudget(limits.LargeBytes + partition.MaxFields), // so that the largest value fits
 		woken:        admission.NewBudget(maxWoken),
 		pages:        admission.NewBudget(maxPages),

@@ -70,20 +70,22 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 		return txn.Response{}, errorf(Invalid, "the transaction has no operations")
 	}
 
+	keys := make([]string, len(t.lines))
 	reads := false
-	for _, line := range t.lines {
-		s.hot.record(string(line.Op.Key))
+	for i, line := range t.lines {
+		keys[i] = string(line.Op.Key)
+		s.hot.record(keys[i])
 		reads = reads || line.Get
 	}
 
-	slot, err := s.transactions.Admit(ctx, 1)
+	slot, err := s.transactions.Admit(ctx, keys)
 	if err != nil {
 		return txn.Response{}, err
 	}
 	defer slot.Release()
 
 	if reads { // reserve memory for the results; s.readers caps the total at half of Limits.LargeBytes
-		reader, err := s.readers.Admit(ctx, 1)
+		reader, err := s.readers.Admit(ctx, keys)
 		if err != nil {
 			return txn.Response{}, err
 		}

@@ -1,0 +1,78 @@
+package admission
+
+import (
+	"context"
+	"slices"
+	"sync"
+)
+
+// maxDirectUsers is how many requests for one key may bypass KeyBudget.contended.
+const maxDirectUsers = 2
+
+// KeyBudget is a Budget of slots for requests that queue for their keys at a primary, where they cannot be shed. The
+// backlog of a hot key would take all slots of a plain Budget, and requests for other keys would time out behind it.
+//
+// So only the first few requests for each key ask for a slot directly. All others together may hold or await three
+// quarters of the slots, which leaves room beside the backlogs of several keys. It is safe for concurrent use.
+type KeyBudget struct {
+	all, contended *Budget
+
+	mu          sync.Mutex
+	directUsers map[string]int // by key; no value is 0
+}
+
+// KeyHold is a request's slot in a KeyBudget.
+type KeyHold struct {
+	budget          *KeyBudget
+	slot, contended *Hold
+	directKeys      []string // nil if contended is set
+}
+
+func NewKeyBudget(slots int) *KeyBudget {
+	return &KeyBudget{all: NewBudget(slots), contended: NewBudget(slots - slots/4), directUsers: make(map[string]int)}
+}
+
+// Admit acquires a slot for a request that uses the given distinct keys. It fails like Budget.Admit.
+func (b *KeyBudget) Admit(ctx context.Context, keys []string) (h KeyHold, err error) {
+	h.budget = b
+	if b.tryUseDirectly(keys) {
+		h.directKeys = keys
+	} else if h.contended, err = b.contended.Admit(ctx, 1); err != nil {
+		return KeyHold{}, err
+	}
+
+	if h.slot, err = b.all.Admit(ctx, 1); err != nil {
+		h.Release()
+		return KeyHold{}, err
+	}
+	return h, nil
+}
+
+func (b *KeyBudget) tryUseDirectly(keys []string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if slices.ContainsFunc(keys, func(key string) bool { return b.directUsers[key] == maxDirectUsers }) {
+		return false
+	}
+
+	for _, key := range keys {
+		b.directUsers[key]++
+	}
+	return true
+}
+
+// Release returns the slot. It must be called exactly once after Admit has succeeded.
+func (h KeyHold) Release() {
+	h.slot.Release()
+	h.contended.Release()
+
+	b := h.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, key := range h.directKeys {
+		b.directUsers[key]--
+		if b.directUsers[key] == 0 {
+			delete(b.directUsers, key)
+		}
+	}
+}

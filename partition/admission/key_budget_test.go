@@ -1,0 +1,54 @@
+package admission_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+
+	"pipelinedht/partition/admission"
+)
+
+// fill admits requests until one is rejected.
+func fill(t *testing.T, b *admission.KeyBudget, keysOf func(i int) []string) (holds []admission.KeyHold) {
+	t.Helper()
+	for {
+		h, err := b.Admit(t.Context(), keysOf(len(holds)))
+		if err != nil {
+			if !errors.Is(err, admission.ErrBusy) {
+				t.Fatalf("got %v, want ErrBusy", err)
+			}
+			return holds
+		}
+		holds = append(holds, h)
+	}
+}
+
+func TestKeyBudgetLeavesRoomBesideHotKeys(t *testing.T) {
+	steps := []struct {
+		name     string
+		keysOf   func(i int) []string
+		admitted int
+	}{
+		{"a hot key", func(i int) []string { return []string{fmt.Sprint("order", i), "hot"} }, 96 + 2},
+		{"a second hot key", func(int) []string { return []string{"second"} }, 2},
+		{"distinct keys", func(i int) []string { return []string{fmt.Sprint(i)} }, 128 - 96 - 2 - 2},
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		b := admission.NewKeyBudget(128)
+		for round := range 3 { // later rounds show that neither admitted nor rejected requests leave anything behind
+			var holds []admission.KeyHold
+			for _, step := range steps {
+				admitted := fill(t, b, step.keysOf)
+				if len(admitted) != step.admitted {
+					t.Errorf("round %d: %s got %d slots, want %d", round, step.name, len(admitted), step.admitted)
+				}
+				holds = append(holds, admitted...)
+			}
+			for _, h := range holds {
+				h.Release()
+			}
+		}
+	})
+}
