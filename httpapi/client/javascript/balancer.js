@@ -25,6 +25,7 @@ class Endpoint {
 	 */
 	state = "up"
 	heardAt = -Infinity
+	servedAt = -Infinity // when a call last succeeded here
 	// A brief probe cannot find the node silent, so it must not take the turn of a full one. A call's probe ends when its caller
 	// gives up, so it must not take the turn of a watch, which stays.
 	probedAt = { brief: -Infinity, call: -Infinity, watch: -Infinity }
@@ -64,6 +65,14 @@ class Endpoint {
 	 */
 	isBusy(begun) {
 		return this.heardAt > begun && this.silentFor <= hungAfter && !this.isSick
+	}
+
+	/**
+	 * Reports whether calls have succeeded since an attempt began, and still do. Its 503 then concerns only its keys.
+	 * @param {number} begun
+	 */
+	servesOthers(begun) {
+		return this.servedAt > Math.max(begun, now() - hungAfter) && !this.isSick
 	}
 
 	/** Whether its last response was recent, and has said that the cluster bypasses it. */
@@ -206,11 +215,11 @@ class Balancer {
 	}
 
 	/**
-	 * Returns the node for one call that has timed out at busy nodes. Other calls stay where they are.
+	 * Returns the node for one call that has failed at busy nodes. Other calls stay where they are.
 	 * @param {string[]} tried
 	 */
 	pickOther(tried) {
-		return this.inOrder().find(node => !tried.includes(node) && this.endpoints[node].isWell) ?? this.pick(true)
+		return this.inOrder().find(node => !tried.includes(node) && this.endpoints[node].state === "up") ?? this.pick(true)
 	}
 
 	/** Returns all nodes, best first. Equal ones are in the order of failover, from the current one on. */

@@ -3,9 +3,11 @@
 package sdk_test
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -29,6 +31,10 @@ var concurrentRules = []outageRule{
 
 	// A client stays with a busy node, and leaves a silent one.
 	{name: "only overdue read leaves busy node", timeout: 12, script: "HANG|200 new", steps: "bustle get shows new", attempts: "a b"},
+	{
+		name: "only rejected read leaves busy node", clients: scriptLanguages, // Go moves, which costs it no connections
+		script: "SLOW503|200 new", steps: "bustle get shows new", attempts: "a b",
+	},
 	{name: "write that timed out moves no call", timeout: 2.5, script: "HANG", steps: "bustle put fails Unknown", attempts: "a"},
 	{name: "read passes writes at silent node", script: "200 v", steps: "crowd put/locked1, freeze a, get shows v", attempts: "b"},
 }
@@ -42,6 +48,9 @@ func TestSDKFollowsOverloadRules(t *testing.T) {
 	must(t, buildGoDriver())
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		for _, rule := range concurrentRules {
+			if !slices.Contains(strings.Fields(cmp.Or(rule.clients, allLanguages)), d.language) {
+				continue
+			}
 			if rule.timeout == 0 {
 				rule.timeout = 3600 // so that no call makes room by timing out
 			}

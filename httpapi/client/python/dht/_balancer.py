@@ -40,6 +40,7 @@ class _Endpoint:
         # down fails requests at once, so a retry there costs little.
         self.state: Literal["up", "suspect", "silent", "down"] = "up"
         self.heard_at = -math.inf
+        self.served_at = -math.inf  # when a call last succeeded here
         self._asked_at = -math.inf  # the start of the first attempt after a response
         # A brief probe cannot find the node silent, so it must not take the turn of a full one. A call's
         # probe ends when its caller gives up, so it must not take the turn of a watch, which stays.
@@ -70,6 +71,10 @@ class _Endpoint:
     def is_busy(self, begun: float) -> bool:
         """Reports whether the node has answered other calls since an attempt began, and still does."""
         return self.heard_at > begun and not self.is_stalled()
+
+    def serves_others(self, begun: float) -> bool:
+        """Reports whether calls have succeeded since an attempt began, and still do."""
+        return self.served_at > max(begun, time.monotonic() - _HUNG_AFTER)
 
     def rank(self) -> tuple[bool, bool, bool]:
         """Is lower for a node that is likelier to serve a request."""
@@ -156,9 +161,9 @@ class _Balancer:
         return node
 
     def pick_other(self, tried: Collection[str]) -> str:
-        """Returns the node for one call that has timed out at busy nodes. Other calls stay where they are."""
-        untried = (node for node in self.in_order() if node not in tried and self.endpoints[node].is_well())
-        return next(untried, "") or self.pick(is_retry=True)
+        """Returns the node for one call that has failed at busy nodes. Other calls stay where they are."""
+        up = (node for node in self.in_order() if self.endpoints[node].state == "up")
+        return next((node for node in up if node not in tried), "") or self.pick(is_retry=True)
 
     def in_order(self) -> list[str]:
         """Returns all nodes, best first. Equal ones are in the order of failover, from the current one on."""
