@@ -47,13 +47,13 @@ type Service struct {
 	log        requestLog
 
 	// Resource budgets shared by all clients; see limits.go.
-	requests     *admission.Budget // calls of the Table for single keys, batches and transactions
-	memory       *admission.Budget // bytes of large values that are being received or sent
-	woken        *admission.Budget // long polls that have been woken, while they execute
-	pages        *admission.Budget // pages that the Table is working on
-	largeScans   *admission.Budget // scans with large pages, and snapshots
-	counts       *admission.Budget // counts in progress
-	sizings      *admission.Budget // calls of Sizes in progress
+	requests   *admission.Budget // calls of the Table for single keys, batches and transactions
+	memory     *admission.Budget // bytes of large values that are being received or sent
+	woken      *admission.Budget // long polls that have been woken, while they execute
+	pages      *admission.Budget // pages that the Table is working on
+	largeScans *admission.Budget // scans with large pages, and snapshots
+	counts     *admission.Budget // counts in progress
+	sizings    *admission.Budget // calls of Sizes in progress
 
 	transactions *admission.KeyBudget // transactions in flight
 	readers      *admission.KeyBudget // transactions in flight that contain gets
