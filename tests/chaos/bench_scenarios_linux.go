@@ -29,8 +29,6 @@ const (
 )
 
 var (
-	comparedClients = []string{viaGo, viaJavaScript, viaPython, viaThreads}
-
 	kindsOfOldKeys = []string{"get", "wait", "count", "list", "put", "renew"} // count and list take the key as a prefix
 	kindsOfNewKeys = []string{"delete", "add", "batch", "atomic", "update", "lock"}
 )
@@ -84,10 +82,11 @@ var scenarios = []scenario{
 }
 
 // clientGroups returns the sets of clients that run together. Under dense load JavaScript runs alone, because the TLS
-// handshakes for its hundreds of connections need a whole core.
+// handshakes for its hundreds of connections need a whole core. The watches of both Python clients together would
+// saturate two cores before the incident.
 func (s scenario) clientGroups() [][]string {
-	if s.denseKind == "" {
-		return [][]string{comparedClients}
+	if s.watches > 1 {
+		return [][]string{{viaGo, viaPython}, {viaJavaScript, viaThreads}}
 	}
 	return [][]string{{viaJavaScript}, {viaGo, viaPython, viaThreads}}
 }
