@@ -118,3 +118,30 @@ func TestTransactionIsAdmittedBesideBacklogsOnOtherKeys(t *testing.T) {
 		})
 	}
 }
+
+func TestTransactionIsAdmittedBesideBacklogOnLaterKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := stuckKeys{&fakeTable{cluster: ownCluster}}
+		s := kv.New(kv.Config{Table: table, Cluster: table})
+		put := func(keys ...string) error {
+			tx := s.NewTransaction(kv.Caller{}, len(keys))
+			for _, key := range keys {
+				op := kv.BatchOp{Key: key}
+				op.Op.Kind = partition.OpPut
+				if err := tx.Add(&op); err != nil {
+					return err
+				}
+			}
+			return errorOf(tx.Commit(t.Context(), "", nil))
+		}
+
+		for i := range 200 {
+			go func() { _ = put(fmt.Sprint("stuck", i), "hot") }()
+		}
+		synctest.Wait()
+
+		if err := put("other"); err != nil {
+			t.Errorf("a transaction on another key: got %v, want success", err)
+		}
+	})
+}
