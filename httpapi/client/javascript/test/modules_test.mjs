@@ -5,6 +5,7 @@ import { test } from "node:test"
 
 import { Balancer } from "../balancer.js"
 import { CheckFailed } from "../errors.js"
+import { Nodes } from "../nodes.js"
 import { Queue } from "../queue.js"
 import { RetryTurns, Update } from "../update.js"
 import { now, sleep } from "../waiting.js"
@@ -409,6 +410,56 @@ test("sends no call that has timed out in the queue", async t => {
 	await advance(1)
 
 	assert.equal(load.sent, 256)
+})
+
+/** Reads through simulated nodes a, b and c, which respond after 50 ms. */
+class Reader {
+	rejects = () => false // gets the node and the key
+	attempts = []
+	balancer = Object.assign(new Balancer(["a", "b", "c"], this.#respond.bind(this)), { isDueToSpread: () => false })
+	#nodes = new Nodes(this.balancer, "", 2)
+
+	/** Reports whether a read succeeds. */
+	get(key) {
+		return this.#nodes.send({ method: "GET", path: `/db/${key}` }).then(() => true, () => false)
+	}
+
+	nodesOf(key) {
+		return this.attempts.filter(attempt => attempt.key === key).map(({ node }) => node).join("")
+	}
+
+	async #respond(node, { path }) {
+		const key = path.slice("/db/".length)
+		this.attempts.push({ node, key })
+		await sleep(0.05)
+		const headers = new Map([["DHT-Cluster", "c"], ["DHT-Served-By", node]])
+		return { status: this.rejects(node, key) ? 503 : 200, headers, read: async () => undefined }
+	}
+}
+
+test("moves only the rejected call from a node that serves others", async t => {
+	const advance = simulateTime(t)
+	const reader = Object.assign(new Reader(), { rejects: (_, key) => key === "hot" })
+	void offer(100, 3, () => reader.get("other"))
+	await advance(0.5)
+
+	void reader.get("hot")
+	await advance(3)
+
+	assert.match(reader.nodesOf("hot"), /^abcabc/)
+	assert.match(reader.nodesOf("other"), /^a+$/)
+})
+
+test("moves all calls from a node that rejects all of them", async t => {
+	const advance = simulateTime(t)
+	const reader = new Reader()
+	void offer(100, 2, () => reader.get("k"))
+	await advance(0.5)
+
+	reader.rejects = node => node === "a"
+	await advance(2)
+
+	assert.match(reader.nodesOf("k"), /b{100}$/)
 })
 
 test("skips the updates that cannot finish after their turn", async t => {
