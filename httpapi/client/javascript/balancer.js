@@ -219,7 +219,8 @@ class Balancer {
 	 * @param {string[]} tried
 	 */
 	pickOther(tried) {
-		return this.inOrder().find(node => !tried.includes(node) && this.endpoints[node].state === "up") ?? this.pick(true)
+		const isPrompt = (/** @type {string} */ node) => ["up", "down"].includes(this.endpoints[node].state)
+		return this.inOrder().find(node => !tried.includes(node) && isPrompt(node)) ?? this.pick(true)
 	}
 
 	/** Returns all nodes, best first. Equal ones are in the order of failover, from the current one on. */

@@ -450,6 +450,19 @@ test("moves only the rejected call from a node that serves others", async t => {
 	assert.match(reader.nodesOf("other"), /^a+$/)
 })
 
+test("moves a rejected call to a node that was down earlier", async t => {
+	const advance = simulateTime(t)
+	const reader = Object.assign(new Reader(), { rejects: (node, key) => key === "far" && node !== "c" })
+	void offer(100, 3, () => reader.get("other"))
+	await advance(0.5)
+	reader.balancer.endpoints.c.state = "down"
+
+	void reader.get("far")
+	await advance(3)
+
+	assert.equal(reader.nodesOf("far"), "abc")
+})
+
 test("moves all calls from a node that rejects all of them", async t => {
 	const advance = simulateTime(t)
 	const reader = new Reader()

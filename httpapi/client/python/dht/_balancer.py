@@ -162,8 +162,8 @@ class _Balancer:
 
     def pick_other(self, tried: Collection[str]) -> str:
         """Returns the node for one call that has failed at busy nodes. Other calls stay where they are."""
-        up = (node for node in self.in_order() if self.endpoints[node].state == "up")
-        return next((node for node in up if node not in tried), "") or self.pick(is_retry=True)
+        prompt = (node for node in self.in_order() if self.endpoints[node].state in ("up", "down"))
+        return next((node for node in prompt if node not in tried), "") or self.pick(is_retry=True)
 
     def in_order(self) -> list[str]:
         """Returns all nodes, best first. Equal ones are in the order of failover, from the current one on."""
