@@ -362,6 +362,34 @@ for (const [path, delay] of [["/db", 0], ["/db", 0.5], ["/db?atomic", 0]]) {
 	})
 }
 
+test("lets transactions pass those for one locked key and varying others", async t => {
+	const advance = simulateTime(t)
+	const load = new Load()
+	const transact = (deadline, ...keys) => load.call(keys[0], deadline, { method: "POST", path: "/db?atomic", keys })
+	void offer(800, 6, i => transact(60, "locked", `from${i % 47}`, `to${i % 53}`))
+	await advance(4)
+
+	const goodput = offer(50, 1, i => transact(0.5, `k${i}`))
+	await advance(2)
+
+	assert.equal(await goodput, 50)
+})
+
+test("serves the transactions of a fixed pool that need both of two hot keys", async t => {
+	const advance = simulateTime(t)
+	const load = Object.assign(new Load(), { serviceTime: 0.05 })
+	let timeouts = 0
+	async function work(_, i) {
+		const request = { method: "POST", path: "/db?atomic", keys: [["a"], ["b"], ["a", "b"]][i % 3] }
+		while (now() < 2) if (!(await load.call("k", 1, request))) timeouts++
+	}
+	const pool = Promise.all(Array.from({ length: 1440 }, work))
+	await advance(4)
+	await pool
+
+	assert.equal(timeouts, 0)
+})
+
 test("lets calls pass a request for their key that hangs", async t => {
 	const advance = simulateTime(t)
 	const load = new Load()
