@@ -228,8 +228,6 @@ test("keeps a lookup for the calls that still wait for it", patience, async t =>
 	await other
 })
 
-const perKey = 196 // requests, with the extra ones for a congested key
-
 test("queues the calls of a hot key, but no others", patience, async t => {
 	const node = await startNode(t, 1)
 	const table = new Table(node.address, never)
@@ -238,7 +236,7 @@ test("queues the calls of a hot key, but no others", patience, async t => {
 	const isFull = new Promise(resolve => {
 		node.serve = (request, response) => {
 			if (request.headers["content-type"] !== "text/held") return serve(request, response)
-			if (held.push(response) === perKey) resolve()
+			if (held.push(response) === 192) resolve()
 		}
 	})
 	const puts = Array.from({ length: 300 }, () => table.put("hot", "v", { mediaType: "text/held" }))
@@ -250,7 +248,7 @@ test("queues the calls of a hot key, but no others", patience, async t => {
 	await table.lock("hot", () => {}, { wait: 0 })
 	await assert.rejects(table.renew("hot", 60, { timeout: 0.01 }), { name: "TableError", message: /not sent/ })
 	await assert.rejects(table.get("hot", { signal: AbortSignal.timeout(10) }), { name: "TimeoutError" })
-	assert.equal(held.length, perKey)
+	assert.equal(held.length, 192)
 
 	node.serve = serve
 	held.forEach(response => response.end())
@@ -275,7 +273,7 @@ test("lets no writes at a silent node hold up the calls behind them", patience, 
 
 		const calls = Array.from({ length: 300 }, (_, i) => write(table, i).catch(() => {}))
 
-		const limit = name === "small batch" ? 256 : perKey // The other calls queue for one key.
+		const limit = name === "small batch" ? 256 : 192 // The other calls queue for one key.
 		assert.deepEqual(await Promise.all(calls.slice(limit)), Array(300 - limit).fill(2), name)
 		assert.equal(stuck, limit, name)
 	}
@@ -288,7 +286,7 @@ test("lets a batch pass those that wait for a locked key", patience, async t => 
 	const { serve } = node
 	let waiting = 0
 	const isFull = new Promise(resolve => {
-		node.serve = (request, response) => (request.method === "POST" ? ++waiting === perKey && resolve() : serve(request, response))
+		node.serve = (request, response) => (request.method === "POST" ? ++waiting === 192 && resolve() : serve(request, response))
 	})
 	for (let i = 0; i < 200; i++) put("locked").catch(() => {})
 	await isFull
@@ -303,7 +301,7 @@ test("waits for the response to a write that has left the queue at the last mome
 	const table = new Table(node.address, never)
 	const { serve } = node
 	const held = []
-	const isFull = new Promise(resolve => (node.serve = (_, response) => held.push(response) === perKey && resolve()))
+	const isFull = new Promise(resolve => (node.serve = (_, response) => held.push(response) === 192 && resolve()))
 	const puts = Array.from({ length: 200 }, () => table.put("hot", "v").catch(error => error.name))
 	await isFull
 

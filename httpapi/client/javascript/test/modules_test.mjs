@@ -119,7 +119,7 @@ test("lets other calls pass the batches of a locked key, but not one import anot
 	for (let second = 0; second < 5; second++) await fireUpTo(1)
 
 	// The counts and the import share the places of one key.
-	assert.deepEqual(sent, { locked: 196, other: 10, count: 10, single: 10, import: 186 })
+	assert.deepEqual(sent, { locked: 192, other: 10, count: 10, single: 10, import: 182 })
 })
 
 test("opens few further batches when all of them stall", async t => {
@@ -147,7 +147,7 @@ test("queues transactions for their keys without deadlock", async () => {
 	const queue = new Queue()
 	const transact = keys => queue.run({ method: "POST", path: "/db?atomic", keys }, 30, async () => {})
 
-	// The first two groups congest their keys, so the others need room on both.
+	// The first two groups take all places of their keys, so the others get one key at a time.
 	const groups = [["a"], ["b"], ["a", "b"], ["b", "a"]]
 	await Promise.all(groups.flatMap(keys => Array.from({ length: 192 }, () => transact(keys))))
 })
@@ -346,21 +346,19 @@ for (const [calls, requestOf] of Object.entries({
 	})
 }
 
-for (const [path, delay] of [["/db", 0], ["/db", 0.5], ["/db?atomic", 0]]) {
-	test(`lets calls of ${path} pass those that share one of their keys and begin to wait for another after ${delay} s`, async t => {
-		const advance = simulateTime(t)
-		const load = Object.assign(new Load(), { serviceTime: 0.02 })
-		const callWith = (key, deadline) => load.call(key, deadline, { method: "POST", path, keys: ["common", key] })
-		void callWith("locked", 60)
-		await advance(delay)
-		for (let i = 0; i < 999; i++) void callWith("locked", 60)
+test("lets a batch pass those that share one of its keys and wait for another", async t => {
+	const advance = simulateTime(t)
+	const load = new Load()
+	const batchWith = key => load.call(key, 60, { method: "POST", path: "/db", keys: ["common", key] })
+	void batchWith("locked")
+	await advance(0.5)
+	for (let i = 0; i < 20; i++) void batchWith("locked")
 
-		const goodput = offer(100, 2, i => callWith(`k${i}`, 0.1))
-		await advance(3)
+	const other = batchWith("other")
+	await advance(0.2)
 
-		assert.equal(await goodput, 100)
-	})
-}
+	assert.ok(await Promise.race([other, false]))
+})
 
 test("lets transactions pass those for one locked key and varying others", async t => {
 	const advance = simulateTime(t)

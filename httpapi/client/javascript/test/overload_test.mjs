@@ -408,8 +408,8 @@ test("skips a write that cannot finish, although a later write has the same key"
 	const advance = stopTime(t)
 	const table = new Table(node.address)
 	const put = count => startPuts(t, { put: (_, ...rest) => table.put("held", ...rest) }, "", count)
-	await put(196)
-	await until(t, () => node.held.length === 196)
+	await put(192)
+	await until(t, () => node.held.length === 192)
 	const impatient = await put(1)
 	await put(1)
 	await advance(100)
@@ -418,10 +418,10 @@ test("skips a write that cannot finish, although a later write has the same key"
 	const fresh = table.put("held", "fresh", { signal: t.signal }).catch(() => {})
 
 	node.held[0].end()
-	await until(t, () => node.held.length === 197)
+	await until(t, () => node.held.length === 193)
 
-	assert.equal(node.held[196].req.headers["content-length"], String("fresh".length))
-	node.held[196].end()
+	assert.equal(node.held[192].req.headers["content-length"], String("fresh".length))
+	node.held[192].end()
 	await fresh
 })
 
