@@ -37,8 +37,13 @@ func (b *KeyBudget) Admit(ctx context.Context, keys []string) (h KeyHold, err er
 	h.budget = b
 	if b.tryUseDirectly(keys) {
 		h.directKeys = keys
-	} else if h.contended, err = b.contended.Admit(ctx, 1); err != nil {
-		return KeyHold{}, err
+	} else if h.contended = b.contended.TryAcquire(ctx, 1); h.contended == nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, Timeout) // for both queues together
+		defer cancel()
+		if h.contended, err = b.contended.Admit(ctx, 1); err != nil {
+			return KeyHold{}, err
+		}
 	}
 
 	if h.slot, err = b.all.Admit(ctx, 1); err != nil {

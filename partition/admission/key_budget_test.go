@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"pipelinedht/partition/admission"
 )
@@ -49,6 +50,25 @@ func TestKeyBudgetLeavesRoomBesideHotKeys(t *testing.T) {
 			for _, h := range holds {
 				h.Release()
 			}
+		}
+	})
+}
+
+func TestKeyBudgetQueuesNoLongerThanTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := admission.NewKeyBudget(8)
+		hot := fill(t, b, func(int) []string { return []string{"hot"} })
+		go func() { // gets the next free slot, while the contended request below only moves to the second queue
+			time.Sleep(admission.Timeout / 4)
+			_, _ = b.Admit(t.Context(), []string{"other"})
+		}()
+		time.AfterFunc(admission.Timeout/2, hot[len(hot)-1].Release)
+
+		began := time.Now()
+		_, err := b.Admit(t.Context(), []string{"hot"})
+
+		if waited := time.Since(began); !errors.Is(err, admission.ErrBusy) || waited != admission.Timeout {
+			t.Errorf("got %v after %v, want ErrBusy after %v", err, waited, admission.Timeout)
 		}
 	})
 }
