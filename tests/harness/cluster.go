@@ -28,10 +28,33 @@ func DurableCluster(t T, count int, args ...string) []*Node {
 	return ClusterOf(t, count, Spec{Durable: true, Args: args})
 }
 
-// ClusterOf starts a cluster of count nodes configured by spec. It ignores spec.Name.
+// ClusterOf starts a cluster of count nodes configured by spec. It ignores spec.Name. A node becomes a Raft voter a moment
+// after its join, so ClusterOf also waits for that. Otherwise a test that kills a node early could lose the quorum.
 func ClusterOf(t T, count int, spec Spec) []*Node {
 	t.Helper()
-	return JoinAll(t, startAll(t, count, spec))
+	const minRedundant, maxVoters = 3, 5
+	nodes := JoinAll(t, startAll(t, count, spec))
+	if count >= minRedundant {
+		awaitVoters(t, nodes, min(count, maxVoters))
+	}
+	return nodes
+}
+
+// awaitVoters waits until every node knows at least count Raft voters.
+func awaitVoters(t T, nodes []*Node, count int) {
+	t.Helper()
+	Await(t, time.Minute, fmt.Sprint(count, " nodes are voters"), func() error {
+		for _, n := range nodes {
+			var raft struct{ Voters []string }
+			if err := n.JSON("/dht/raft", &raft); err != nil {
+				return err
+			}
+			if len(raft.Voters) < count {
+				return fmt.Errorf("%s knows the voters %v", n.Name, raft.Voters)
+			}
+		}
+		return nil
+	})
 }
 
 func startAll(t T, count int, spec Spec) []*Node {
