@@ -36,7 +36,7 @@ class _Pool:
     whichever comes first.
 
     The first dial goes alone, and shows the node's distance. Many processes may be competing for a CPU or
-    for the node, so the limit falls when a dial fails or outlasts its call, and grows with each success.
+    for the node, so the limit falls when a dial fails or is slow, and grows with each prompt success.
     """
 
     def __init__(self) -> None:
@@ -45,7 +45,7 @@ class _Pool:
         self._quickest_dial = math.inf  # in seconds
         self._window = _MAX_REQUESTS  # concurrent dials that the recent outcomes allow
         self._ceiling = 1  # concurrent dials that the node's distance justifies
-        self._lanes = {lane: _Turns(1, _MAX_HANG) for lane in get_args(_Lane)}
+        self._lanes = {lane: _Turns(1, _MAX_HANG, self._note_slow_dial) for lane in get_args(_Lane)}
 
     def put(self, connection: _Connection) -> None:
         connection.expires_at = time.monotonic() + (_MAX_UNUSED if connection.is_new else _MAX_IDLE)
@@ -138,9 +138,16 @@ class _Pool:
             self._ceiling = max(_NEAR_DIALS, int(delay / _DIAL_COST))
 
         self._set_window(min(self._window + 1, _MAX_REQUESTS))
+        if seconds > self.hung_after:
+            self._note_slow_dial()
         for turns in self._lanes.values():
             turns.duration = max(self.hung_after, min(2 * seconds, _MAX_HANG))
         return connection
+
+    def _note_slow_dial(self) -> None:
+        """Stops treating the node as distant. If the CPU is the limit, more dials only delay each other."""
+        if self._ceiling > _NEAR_DIALS:
+            self._set_window(min(self._window, _NEAR_DIALS))
 
     def _set_window(self, window: int) -> None:
         self._window = window
