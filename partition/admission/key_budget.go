@@ -12,8 +12,8 @@ const maxDirectUsers = 2
 // KeyBudget is a Budget of slots for requests that queue for their keys at a primary, where they cannot be shed. The
 // backlog of a hot key would take all slots of a plain Budget, and requests for other keys would time out behind it.
 //
-// So only the first few requests for each key ask for a slot directly. All others together may hold or await three
-// quarters of the slots, which leaves room beside the backlogs of several keys. It is safe for concurrent use.
+// So only the first few requests for each key ask for a slot directly. All others together may hold or await only a part
+// of the slots, which leaves room beside the backlogs of several keys. It is safe for concurrent use.
 type KeyBudget struct {
 	all, contended *Budget
 
@@ -28,8 +28,14 @@ type KeyHold struct {
 	directKeys      []string // nil if contended is set
 }
 
-func NewKeyBudget(slots int) *KeyBudget {
-	return &KeyBudget{all: NewBudget(slots), contended: NewBudget(slots - slots/4), directUsers: make(map[string]int)}
+// NewKeyBudget returns a KeyBudget in which the requests for one key can get perKey slots. A quarter as many again are
+// left for other keys.
+func NewKeyBudget(perKey int) *KeyBudget {
+	return &KeyBudget{
+		all:         NewBudget(perKey + perKey/4),
+		contended:   NewBudget(max(perKey-maxDirectUsers, 1)),
+		directUsers: make(map[string]int),
+	}
 }
 
 // Admit acquires a slot for a request that uses the given distinct keys. It fails like Budget.Admit.

@@ -31,9 +31,9 @@ func TestKeyBudgetLeavesRoomBesideHotKeys(t *testing.T) {
 		keysOf   func(i int) []string
 		admitted int
 	}{
-		{"a hot key", func(i int) []string { return []string{fmt.Sprint("order", i), "hot"} }, 96 + 2},
+		{"a hot key", func(i int) []string { return []string{fmt.Sprint("order", i), "hot"} }, 128},
 		{"a second hot key", func(int) []string { return []string{"second"} }, 2},
-		{"distinct keys", func(i int) []string { return []string{fmt.Sprint(i)} }, 128 - 96 - 2 - 2},
+		{"distinct keys", func(i int) []string { return []string{fmt.Sprint(i)} }, 160 - 128 - 2},
 	}
 
 	synctest.Test(t, func(t *testing.T) {
@@ -58,6 +58,7 @@ func TestKeyBudgetQueuesNoLongerThanTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := admission.NewKeyBudget(8)
 		hot := fill(t, b, func(int) []string { return []string{"hot"} })
+		fill(t, b, func(i int) []string { return []string{fmt.Sprint(i)} })
 		go func() { // gets the next free slot, while the contended request below only moves to the second queue
 			time.Sleep(admission.Timeout / 4)
 			_, _ = b.Admit(t.Context(), []string{"other"})

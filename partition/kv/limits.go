@@ -14,7 +14,7 @@ import (
 //
 //	resource        limit                 at the limit, a new request
 //	requests        Limits.Requests       queues
-//	transactions    Limits.Requests / 4   queues
+//	transactions    Limits.Requests / 4   queues; a quarter as many again are admitted for keys without a backlog
 //	large values    Limits.LargeBytes     queues
 //	long polls      Limits.Waiting        is rejected immediately
 //	watches         Limits.LargeBytes     is rejected immediately
