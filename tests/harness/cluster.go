@@ -32,10 +32,9 @@ func DurableCluster(t T, count int, args ...string) []*Node {
 // after its join, so ClusterOf also waits for that. Otherwise a test that kills a node early could lose the quorum.
 func ClusterOf(t T, count int, spec Spec) []*Node {
 	t.Helper()
-	const minRedundant, maxVoters = 3, 5
 	nodes := JoinAll(t, startAll(t, count, spec))
-	if count >= minRedundant {
-		awaitVoters(t, nodes, min(count, maxVoters))
+	if count >= 3 {
+		awaitVoters(t, nodes, min(5, count-(count+1)%2)) // the number of voters is odd
 	}
 	return nodes
 }
