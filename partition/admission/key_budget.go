@@ -18,7 +18,7 @@ type KeyBudget struct {
 	all, contended *Budget
 
 	mu          sync.Mutex
-	directUsers map[string]int // by key; no value is 0
+	directUsers map[string]int // requests that have bypassed contended, by key; a key without any has no entry
 }
 
 // KeyHold is a request's slot in a KeyBudget.
@@ -41,18 +41,25 @@ func NewKeyBudget(perKey int) *KeyBudget {
 // Admit acquires a slot for a request that uses the given distinct keys. It fails like Budget.Admit.
 func (b *KeyBudget) Admit(ctx context.Context, keys []string) (h KeyHold, err error) {
 	h.budget = b
-	if b.tryUseDirectly(keys) {
+	isDirect := b.tryUseDirectly(keys)
+	if isDirect {
 		h.directKeys = keys
-	} else if h.contended = b.contended.TryAcquire(ctx, 1); h.contended == nil {
+	} else {
+		h.contended = b.contended.TryAcquire(ctx, 1)
+	}
+
+	if !isDirect && h.contended == nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, Timeout) // for both queues together
 		defer cancel()
-		if h.contended, err = b.contended.Admit(ctx, 1); err != nil {
+		h.contended, err = b.contended.Admit(ctx, 1)
+		if err != nil {
 			return KeyHold{}, err
 		}
 	}
 
-	if h.slot, err = b.all.Admit(ctx, 1); err != nil {
+	h.slot, err = b.all.Admit(ctx, 1)
+	if err != nil {
 		h.Release()
 		return KeyHold{}, err
 	}
