@@ -30,6 +30,6 @@
 //
 // Long polls and watches are not waiters, because they have their own limits and hold nothing else. Two other waits are
 // never shed. A write waits for a failed follower only until the follower is dropped, after about a second.
-// Transactions that queue for a hot key use about half of the request slots and memory at most, and KeyBudget keeps them
-// from exhausting the limit on transactions.
+// Transactions that queue for one hot key use at most half of the request slots and memory, and those for many hot keys
+// at most five eighths. KeyBudget leaves room for transactions on other keys.
 package admission

@@ -12,7 +12,8 @@ import (
 
 // maxTransactionSlots is the most slots of Limits.Requests that one transaction uses. Transactions queue for a hot key
 // at its primary, where admission control cannot see or shed them. This cap and Service.transactions therefore limit
-// them to about half of the slots. Service.readers similarly limits their gets to about half of Limits.LargeBytes.
+// them to half of the slots for one hot key, and five eighths in all. Service.readers limits their gets to the same shares
+// of Limits.LargeBytes.
 const maxTransactionSlots = 2
 
 // Transaction is a set of operations on distinct keys that take effect together or not at all. Operations are added one
@@ -84,7 +85,7 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 	}
 	defer slot.Release()
 
-	if reads { // reserve memory for the results; s.readers caps the total at about half of Limits.LargeBytes
+	if reads { // reserve memory for the results; s.readers caps the total
 		reader, err := s.readers.Admit(ctx, keys)
 		if err != nil {
 			return txn.Response{}, err
