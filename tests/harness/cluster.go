@@ -34,21 +34,22 @@ func ClusterOf(t T, count int, spec Spec) []*Node {
 	t.Helper()
 	nodes := JoinAll(t, startAll(t, count, spec))
 	if count >= 3 {
-		awaitVoters(t, nodes, min(5, count-(count+1)%2)) // the number of voters is odd
+		want := min(5, count-(count+1)%2) // the number of voters is odd
+		awaitVoters(t, nodes, fmt.Sprint(want, " nodes are voters"), func(voters []string) bool { return len(voters) >= want })
 	}
 	return nodes
 }
 
-// awaitVoters waits until every node knows at least count Raft voters.
-func awaitVoters(t T, nodes []*Node, count int) {
+// awaitVoters waits until isComplete accepts the Raft voters that each node knows.
+func awaitVoters(t T, nodes []*Node, goal string, isComplete func(voters []string) bool) {
 	t.Helper()
-	Await(t, time.Minute, fmt.Sprint(count, " nodes are voters"), func() error {
+	Await(t, time.Minute, goal, func() error {
 		for _, n := range nodes {
 			var raft struct{ Voters []string }
 			if err := n.JSON("/dht/raft", &raft); err != nil {
 				return err
 			}
-			if len(raft.Voters) < count {
+			if !isComplete(raft.Voters) {
 				return fmt.Errorf("%s knows the voters %v", n.Name, raft.Voters)
 			}
 		}
@@ -196,18 +197,12 @@ func Addresses(nodes []*Node) (all []string) {
 func AwaitAllVoters(t T, nodes []*Node) {
 	t.Helper()
 	ring := AwaitSettled(t, nodes)
-	Await(t, time.Minute, "all nodes are voters", func() error {
-		for _, n := range nodes {
-			var raft struct{ Voters []string }
-			if err := n.JSON("/dht/raft", &raft); err != nil {
-				return err
-			}
-			for id := range ring.Names() {
-				if len(raft.Voters) != len(nodes) || !strings.Contains(fmt.Sprint(raft.Voters), id) {
-					return fmt.Errorf("%s knows the voters %v", n.Name, raft.Voters)
-				}
+	awaitVoters(t, nodes, "all nodes are voters", func(voters []string) bool {
+		for id := range ring.Names() {
+			if len(voters) != len(nodes) || !strings.Contains(fmt.Sprint(voters), id) {
+				return false
 			}
 		}
-		return nil
+		return true
 	})
 }
