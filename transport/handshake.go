@@ -11,10 +11,10 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"syscall"
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/transport/private"
 )
 
 // A connection starts with a handshake, in which both sides identify themselves. If the nodes have credentials, the
@@ -103,7 +103,7 @@ func (t *Transport) dial(c *conn, address string) error {
 		c.wasAccepted = err == nil
 		return nc, err
 	})
-	if errors.Is(err, syscall.ECONNREFUSED) && c.peer != 0 {
+	if private.IsConnRefused(err) && c.peer != 0 {
 		t.cfg.Handler.Refused(c.peer)
 	}
 	if err != nil {

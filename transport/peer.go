@@ -8,10 +8,10 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"syscall"
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/transport/private"
 )
 
 const (
@@ -73,7 +73,7 @@ func (t *Transport) logDialFailure(id partition.NodeID, err error) {
 	var refusal *Refusal
 	switch {
 	case err == nil:
-	case errors.Is(err, syscall.ECONNREFUSED): // the peer has exited, which is logged elsewhere
+	case private.IsConnRefused(err): // the peer has exited, which is logged elsewhere
 		failure, level = "refused", slog.LevelDebug
 	case errors.As(err, &netErr): // the peer may be starting, or its machine is off
 		failure, level = "network", slog.LevelInfo

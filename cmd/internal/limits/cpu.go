@@ -3,7 +3,6 @@ package limits
 import (
 	"runtime"
 	"sync"
-	"syscall"
 	"time"
 
 	"pipelinedht/cmd/internal/cgroup"
@@ -51,12 +50,3 @@ func (m *cpuMeter) read(now time.Time) time.Duration {
 // availableCPUs returns how many CPUs the process can keep busy. GOMAXPROCS follows the quota too, but Go rounds it up,
 // and to at least 2.
 func availableCPUs() float64 { return min(float64(runtime.GOMAXPROCS(0)), cgroup.CPUQuota()) }
-
-// usedCPU returns the CPU time of all threads of the process; 0 if it is unknown.
-func usedCPU() time.Duration {
-	var usage syscall.Rusage
-	if syscall.Getrusage(syscall.RUSAGE_SELF, &usage) != nil {
-		return 0
-	}
-	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
-}

@@ -1,7 +1,5 @@
 package limits
 
-import "syscall"
-
 // reservedFiles is how many file descriptors are kept for the store's sstables and WAL, Raft's file, and connections to
 // other nodes. If the store runs out of descriptors the node exits, whereas reaching the client limit only closes an
 // idle connection.
@@ -19,16 +17,6 @@ const (
 // openSSTableLimit returns how many sstables the store may keep open.
 func openSSTableLimit(files uint64) int {
 	return int(min(minOpenSSTables+(max(files, plentyOfFiles)-plentyOfFiles)/4, maxOpenSSTables))
-}
-
-// openFileLimit returns how many files this process may have open, or 0 if that is not known. The Go runtime has
-// raised the soft limit to the hard one at startup.
-func openFileLimit() uint64 {
-	var limit syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		return 0
-	}
-	return uint64(limit.Cur)
 }
 
 // connectionsWithin returns how many of the wanted connections fit within the open file limit, after subtracting

@@ -185,6 +185,9 @@ func (c Config) withDefaults() Config {
 
 // validate checks combinations of fields. dht serve has checked each field on its own.
 func (c Config) validate() error {
+	if c.DataDir != "" && !HasDiskSupport {
+		return errNoDiskSupport
+	}
 	if err := c.security().Validate(); err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}

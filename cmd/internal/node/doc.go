@@ -4,6 +4,7 @@
 // # Files
 //
 //	node, config, identity, shutdown          Open and Close
+//	platform                                  what a node cannot do on Windows
 //	listener, http                            the port and the HTTP server
 //	kv, kv_cut, gate                          requests for keys; holding and refusing them
 //	pause                                     noticing long pauses, after which waiting requests are refused

@@ -2,16 +2,15 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"strconv"
-	"syscall"
 
 	"pipelinedht/cmd/internal/node/security"
 	"pipelinedht/httpapi"
 	"pipelinedht/transport"
+	"pipelinedht/transport/private"
 )
 
 // port is the node's one port, for clients and other nodes alike.
@@ -64,7 +63,7 @@ func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
 
 	var lc net.ListenConfig
 	ln, err := lc.Listen(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(cfg.Port)))
-	if errors.Is(err, syscall.EADDRINUSE) {
+	if private.IsAddrInUse(err) {
 		return fmt.Errorf("port %d is in use. To run another node on this machine, "+
 			"give another name and port (and --data-dir, if any): --name peer2 --port %d --join localhost:%d. Or stop whatever uses the port (%w)",
 			cfg.Port, cfg.Port+1, cfg.Port, err)
@@ -109,7 +108,7 @@ func (p *port) listenAtLocalhost(ctx context.Context, cfg *Config, log *slog.Log
 		switch {
 		case err == nil:
 			p.listener = transport.Both(p.listener, local)
-		case errors.Is(err, syscall.EADDRINUSE): // other errors mean that the machine lacks this address
+		case private.IsAddrInUse(err): // other errors mean that the machine lacks this address
 			log.Info("another process uses this port on a loopback address, so connections to localhost may not reach this node", "error", err)
 		}
 	}

@@ -210,6 +210,10 @@ func moveToNewCluster(store *storage.Store, old storage.Generation, s datadir.St
 // start the node is standalone, in a new cluster. It is no longer known which replicas were in sync, so it keeps all
 // complete ones. RecoverDirectory returns their number.
 func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
+	if !HasDiskSupport {
+		return 0, errNoDiskSupport
+	}
+
 	o := storage.Options{Logger: log, Fatal: func(err error) { log.Error("disk failure", "error", err) }}
 	if err := datadir.UpgradeLegacy(dir, o); err != nil {
 		return 0, err
