@@ -83,7 +83,7 @@ func upgradeUnderLoad(t *testing.T, nodes []*harness.Node, steps []upgradeStep, 
 		checkTransactions = startTransfers(t, w, nodes)
 	}
 	checkSales := func() {}
-	hasSales := from == txnLevel || from == hotKeyLevel-1 // the longest and the shortest way to that level
+	hasSales := from == txnLevel || from >= hotKeyLevel-1 // the longest and the shortest way to that level, and upgrades from it
 	if hasSales {
 		checkSales = startSales(t, w, nodes)
 	}
