@@ -9,19 +9,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// startEtcd starts three members, and waits until they have a leader. If ca is not nil, they serve clients over TLS
-// with the certificate named "node".
-func (b *bench) startEtcd(ca *harness.CA) []server {
+// startEtcd starts three members, and waits until they have a leader.
+func (b *bench) startEtcd() []server {
 	b.Helper()
-	scheme := "http://"
-	transport := &http.Transport{DisableKeepAlives: true}
-	var flags []string
-	if ca != nil {
-		scheme = "https://"
-		transport.TLSClientConfig = ca.TLS("")
-		flags = []string{"--cert-file", ca.File("node.crt"), "--key-file", ca.File("node.key")}
-	}
-
 	var members []string
 	var ports []int
 	for i := range 3 {
@@ -32,17 +22,18 @@ func (b *bench) startEtcd(ca *harness.CA) []server {
 	var etcd []server
 	for i, member := range members {
 		name, peerURL, _ := strings.Cut(member, "=")
-		clientURL := fmt.Sprintf("%s127.0.0.1:%d", scheme, ports[2*i])
-		p := b.startProcess(append([]string{"etcd", "--name", name, "--data-dir", b.dataDir(name),
-			"--listen-client-urls", clientURL, "--advertise-client-urls", clientURL,
+		address := fmt.Sprint("127.0.0.1:", ports[2*i])
+		p := b.startProcess("etcd", "--name", name, "--data-dir", b.dataDir(name),
+			"--listen-client-urls", "http://"+address, "--advertise-client-urls", "http://"+address,
 			"--listen-peer-urls", fmt.Sprint("http://127.0.0.1:", ports[2*i+1]), "--initial-advertise-peer-urls", peerURL,
-			"--initial-cluster", strings.Join(members, ","), "--log-level", "warn"}, flags...)...)
-		etcd = append(etcd, server{address: b.remote(strings.TrimPrefix(clientURL, scheme)), pid: p.PID()})
+			"--initial-cluster", strings.Join(members, ","), "--log-level", "warn")
+		etcd = append(etcd, server{address: b.remote(address), pid: p.PID()})
 	}
 
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	for _, s := range etcd {
 		harness.Await(b, time.Minute, "etcd has a leader", func() error {
-			resp, err := (&http.Client{Transport: transport}).Get(scheme + s.address + "/health")
+			resp, err := client.Get("http://" + s.address + "/health")
 			if err != nil {
 				return err
 			}

@@ -18,7 +18,8 @@ type repository struct {
 // measurePoints measures continuous backup. Its steps share one repository, because a full backup takes long.
 func measurePoints(s *sizeBench) {
 	repo := &repository{fixture: s.fixture(s.pointNodes, "", s.data), dir: s.dataDir("repository")}
-	clients := s.ycsbLoad(workload{reads: 0.95, skew: loadgen.YCSBSkew}, randomValueProtocol{}, repo.data, servers(repo.nodes...))
+	clients := s.fixtureLoad(repo.fixture, 0.95)
+	clients.Skew = loadgen.YCSBSkew
 
 	var withoutPoints sample
 	// Measure the baseline first. After the first restore point, the nodes retain their logs for the next increment.

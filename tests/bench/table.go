@@ -15,7 +15,6 @@ type row struct {
 	run            func(context.Context, time.Duration) (*loadgen.Result, error) // if set, replaces load.Run
 	servers        []server                                                      // includes servers that the load reaches indirectly
 	opsPerRequest  int                                                           // 0 means 1
-	baselines      []*row                                                        // the rows that its rate is compared with
 	clientCPU      time.Duration                                                 // client CPU time in the last round, if run sets it
 	countsSyscalls bool                                                          // requires permission to trace the servers
 	samples        []sample                                                      // one per round
@@ -112,13 +111,10 @@ func (b *bench) report(title string, rows ...*row) {
 	b.Helper()
 	b.takeTurns(rows)
 
-	b.printf("\n%-44s%12s%9s%9s%9s%9s  rate / rate of\n", title, "requests/s", "p50 ms", "p99 ms", "CPU us", "MB")
+	b.printf("\n%-44s%12s%9s%9s%9s%9s\n", title, "requests/s", "p50 ms", "p99 ms", "CPU us", "MB")
 	for _, r := range rows {
 		b.printf("%-44s%12.0f%9.2f%9.2f%9.1f%9.0f", r.name, r.median(rate), r.median(latency(0.50)), r.median(latency(0.99)),
 			r.median(cpuPerOp), r.median(func(s sample) float64 { return float64(s.memory) / 1e6 }))
-		for _, other := range r.baselines {
-			b.printf("  %.2f %s", r.ratio(rate, other), other.name)
-		}
 		if n := r.median(func(s sample) float64 { return float64(s.Failures()) }); n > 0 {
 			b.printf("  %.0f REFUSED", n)
 		}

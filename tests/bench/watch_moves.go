@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/tests/harness"
 )
@@ -59,7 +60,7 @@ func (b *bench) reportMoves(name, program string, watches, waiters int) {
 		b.startWaiters(ctx, n, waiters)
 	}
 
-	writers := b.load(b.numberedKeys(), 0, servers(nodes[:2]...)...)
+	writers := b.load(loadgen.Numbered("key-", b.keys), 0, servers(nodes[:2]...)...)
 	writers.Connections, writers.Think = 16, 12*time.Millisecond
 	b.sampleFor(writers, b.idleTime) // the logs grow beyond the watches' checkpoints
 

@@ -25,7 +25,7 @@ type faultState struct {
 
 const (
 	// failoverTimeout is how long the partitions of a lost node may be unavailable. The documented time is seconds,
-	// and make bench measures it. This limit is generous, because the machine may be busy.
+	// and make bench-faults measures it. This limit is generous, because the machine may be busy.
 	failoverTimeout = 60 * time.Second
 	// dataLossAdvice appears in the error for a write to a partition whose in-sync replicas are all down.
 	dataLossAdvice = "dht forget --lose-data"

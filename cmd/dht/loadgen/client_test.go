@@ -20,7 +20,7 @@ func (c *cannedConn) Read(p []byte) (int, error) { return copy(p, c.response), n
 func (c *cannedConn) SetDeadline(time.Time) error { return nil }
 
 func TestRequestAllocatesNothing(t *testing.T) {
-	for name, keys := range map[string]Keys{"numbered": Numbered("k", 1000), "listed": Listed([]string{"a", "b"})} {
+	for name, keys := range map[string]Keys{"numbered": Numbered("k", 1000), "listed": listed{"a", "b"}} {
 		l := Load{Reads: 0.5, ValueBytes: 100, Skew: YCSBSkew}
 		c := l.newClient(Target{Keys: keys}, NewZipf(keys.Count(), l.Skew))
 		nc := &cannedConn{response: "HTTP/1.1 200 OK\r\nDate: Mon, 23 Nov 2026 01:00:36 GMT\r\nContent-Length: 5\r\n\r\nhello"}

@@ -32,13 +32,6 @@ func (k numbered) Append(dst []byte, number int) []byte {
 	return append(append(dst, k.prefix...), digits[:]...)
 }
 
-func Listed(keys []string) Keys { return listed(keys) }
-
-type listed []string
-
-func (k listed) Count() int                           { return len(k) }
-func (k listed) Append(dst []byte, number int) []byte { return append(dst, k[number]...) }
-
 // validateKeys returns an error if a load cannot use the keys. It checks only the first one.
 func validateKeys(k Keys) error {
 	if k == nil || k.Count() < 1 {

@@ -227,8 +227,8 @@ func TestRunRejectsInvalidLoad(t *testing.T) {
 	for name, change := range map[string]func(*Load){
 		"no target":               func(l *Load) { l.Targets = nil },
 		"no keys":                 func(l *Load) { l.Targets[0].Keys = Numbered("k", 0) },
-		"an empty key":            func(l *Load) { l.Targets[0].Keys = Listed([]string{""}) },
-		"a key to be escaped":     func(l *Load) { l.Targets[0].Keys = Listed([]string{"a/b"}) },
+		"an empty key":            func(l *Load) { l.Targets[0].Keys = listed{""} },
+		"a key to be escaped":     func(l *Load) { l.Targets[0].Keys = listed{"a/b"} },
 		"no connection":           func(l *Load) { l.Connections = 0 },
 		"a value without nonce":   func(l *Load) { l.ValueBytes = 7 },
 		"a read fraction above 1": func(l *Load) { l.Reads = 1.1 },
@@ -292,3 +292,9 @@ func TestBulkOperationStopsOnFirstErrorOrCancellation(t *testing.T) {
 		t.Errorf("got %v, want context.Canceled", err)
 	}
 }
+
+// listed implements Keys with a fixed list.
+type listed []string
+
+func (k listed) Count() int                           { return len(k) }
+func (k listed) Append(dst []byte, number int) []byte { return append(dst, k[number]...) }

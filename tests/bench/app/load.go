@@ -82,20 +82,6 @@ func (a *App) prepare(load Load) (call, error) {
 
 	case Scan:
 		return func(ctx context.Context, n int) error { return a.scanOrInsert(ctx, n, keys, values) }, nil
-
-	case List:
-		return func(ctx context.Context, _ int) error {
-			listed, err := a.client.(PrefixClient).List(ctx, load.Prefix)
-			if err == nil && !slices.EqualFunc(listed, values, bytes.Equal) {
-				return fmt.Errorf("the %d listed values differ from the %d written", len(listed), len(values))
-			}
-			return err
-		}, nil
-
-	case Watch:
-		return func(ctx context.Context, n int) error {
-			return a.watchers.deliver(ctx, a.client, values[n%len(values)])
-		}, a.startWatchers(load)
 	}
 	return nil, fmt.Errorf("unknown operation %q", load.Op)
 }

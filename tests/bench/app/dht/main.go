@@ -3,7 +3,6 @@ package main
 
 import (
 	"context"
-	"io"
 	"os"
 	"slices"
 	"strconv"
@@ -36,10 +35,6 @@ func (c dhtClient) Put(ctx context.Context, key string, value []byte) error {
 	return err
 }
 
-func (c dhtClient) List(ctx context.Context, prefix string) ([][]byte, error) {
-	return c.list(ctx, client.Listing{Prefix: prefix, Values: true})
-}
-
 func (c dhtClient) Scan(ctx context.Context, after, _ string, limit int) ([][]byte, error) {
 	return c.list(ctx, client.Listing{After: after, Limit: limit, Values: true})
 }
@@ -56,20 +51,6 @@ func (c dhtClient) list(ctx context.Context, listing client.Listing) (values [][
 		values = append(values, r.Value)
 	}
 	return values, nil
-}
-
-func (c dhtClient) Watch(ctx context.Context, prefix string, ready func(), changed func(string)) error {
-	for event, err := range c.client.Watch(ctx, client.Watching{Prefix: prefix, Since: "now"}) {
-		switch {
-		case err != nil:
-			return err
-		case event.Kind == record.EventSynced:
-			ready()
-		case event.Kind == record.EventPut:
-			changed(event.Key)
-		}
-	}
-	return io.EOF
 }
 
 func (c dhtClient) GetMany(ctx context.Context, keys []string, atomic bool) ([][]byte, error) {

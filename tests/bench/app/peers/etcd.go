@@ -3,10 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"strconv"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	etcd "go.etcd.io/etcd/client/v3"
 
 	"pipelinedht/tests/bench/app"
@@ -15,15 +13,8 @@ import (
 // etcdClient speaks gRPC to all members. Its reads are linearizable.
 type etcdClient struct{ client *etcd.Client }
 
-func connectEtcd(cluster app.Cluster) (_ app.Client, err error) {
-	config := etcd.Config{Endpoints: cluster.Addresses}
-	if cluster.CAFile != "" {
-		config.TLS, err = transport.TLSInfo{TrustedCAFile: cluster.CAFile}.ClientConfig()
-		if err != nil {
-			return nil, err
-		}
-	}
-	client, err := etcd.New(config)
+func connectEtcd(cluster app.Cluster) (app.Client, error) {
+	client, err := etcd.New(etcd.Config{Endpoints: cluster.Addresses})
 	return etcdClient{client}, err
 }
 
@@ -40,10 +31,6 @@ func (c etcdClient) Put(ctx context.Context, key string, value []byte) error {
 	return err
 }
 
-func (c etcdClient) List(ctx context.Context, prefix string) ([][]byte, error) {
-	return c.getRange(ctx, prefix, etcd.WithPrefix())
-}
-
 // Scan sets an end key, because etcd counts every key in the range regardless of the limit.
 func (c etcdClient) Scan(ctx context.Context, after, before string, limit int) ([][]byte, error) {
 	return c.getRange(ctx, after+"\x00", etcd.WithRange(before), etcd.WithLimit(int64(limit)))
@@ -58,21 +45,6 @@ func (c etcdClient) getRange(ctx context.Context, key string, options ...etcd.Op
 		values = append(values, kv.Value)
 	}
 	return values, nil
-}
-
-func (c etcdClient) Watch(ctx context.Context, prefix string, ready func(), changed func(string)) error {
-	for resp := range c.client.Watch(ctx, prefix, etcd.WithPrefix(), etcd.WithCreatedNotify()) {
-		if err := resp.Err(); err != nil {
-			return err
-		}
-		if resp.Created {
-			ready()
-		}
-		for _, event := range resp.Events {
-			changed(string(event.Kv.Key))
-		}
-	}
-	return io.EOF
 }
 
 func (c etcdClient) GetMany(ctx context.Context, keys []string, _ bool) (values [][]byte, _ error) {
