@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/url"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -25,7 +26,7 @@ type s3Config struct {
 	dualStack   bool   // use Amazon's endpoints that also have IPv6
 	fips        bool   // use Amazon's FIPS endpoints
 	credentials credentials.Provider
-	warnings    []string // about settings that the credential source ignores
+	warnings    []string // about settings that are ignored
 	partSize    int      // initial part size of multipart uploads, in bytes
 	dial        func(ctx context.Context, network, address string) (net.Conn, error)
 }
@@ -33,7 +34,7 @@ type s3Config struct {
 // readS3Config reads the same variables and files as AWS's own tools, without using the network. Its errors never quote
 // a value or line, which could contain a misplaced secret.
 func readS3Config(getenv func(string) string) (s3Config, error) {
-	profile, err := readProfile(getenv)
+	profile, verbatim, err := readProfile(getenv)
 	if err != nil {
 		return s3Config{}, err
 	}
@@ -45,7 +46,7 @@ func readS3Config(getenv func(string) string) (s3Config, error) {
 		dualStack: isOn("use_dualstack_endpoint"),
 		fips:      isOn("use_fips_endpoint"),
 		region:    cmp.Or(getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION"), profile["region"]),
-		caBundle:  cmp.Or(getenv("AWS_CA_BUNDLE"), profile["ca_bundle"]),
+		caBundle:  cmp.Or(getenv("AWS_CA_BUNDLE"), uncut(profile["ca_bundle"], verbatim["ca_bundle"])),
 		partSize:  firstPartSize,
 		dial:      (&net.Dialer{Timeout: stallTimeout}).DialContext,
 	}
@@ -56,7 +57,15 @@ func readS3Config(getenv func(string) string) (s3Config, error) {
 		return s3Config{}, errors.New("the S3 endpoint (AWS_ENDPOINT_URL) must be https://HOST[:PORT] or http://HOST[:PORT], without a user or a path")
 	}
 
-	cfg.credentials, err = cfg.chooseCredentials(getenv, profile)
+	// Honouring these two settings could redirect an existing backup to another store.
+	if name := getenv("AWS_DEFAULT_PROFILE"); name != "" && name != cmp.Or(getenv("AWS_PROFILE"), "default") {
+		cfg.warnings = append(cfg.warnings, "AWS_DEFAULT_PROFILE is ignored: dht uses the profile in AWS_PROFILE, or else the default profile")
+	}
+	if isOn("ignore_configured_endpoint_urls") && (cfg.endpoint.Host != globalHost || getenv("AWS_ENDPOINT_URL_STS") != "") {
+		cfg.warnings = append(cfg.warnings, "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS is ignored: dht uses the endpoints in AWS_ENDPOINT_URL* or in the profile")
+	}
+
+	cfg.credentials, err = cfg.chooseCredentials(getenv, profile, verbatim)
 	return cfg, err
 }
 
@@ -65,9 +74,11 @@ func isOrigin(u *url.URL) bool {
 	return isHTTP && u.Host != "" && u.User == nil && u.RequestURI() == "/"
 }
 
+const exportAdvice = "use another profile with credential_process = aws configure export-credentials --profile NAME"
+
 // chooseCredentials returns the first configured credential source. It avoids minio's credential chain, which hides
 // errors and falls back to the instance metadata service or to anonymous requests.
-func (cfg *s3Config) chooseCredentials(getenv func(string) string, profile map[string]string) (credentials.Provider, error) {
+func (cfg *s3Config) chooseCredentials(getenv func(string) string, profile, verbatim map[string]string) (credentials.Provider, error) {
 	id := strings.TrimSpace(getenv("AWS_ACCESS_KEY_ID"))
 	secret := strings.TrimSpace(getenv("AWS_SECRET_ACCESS_KEY"))
 	switch {
@@ -84,15 +95,10 @@ func (cfg *s3Config) chooseCredentials(getenv func(string) string, profile map[s
 		}
 		return &credentials.IAM{Region: cfg.region, Endpoint: cmp.Or(sts, defaultSTSEndpoint(cfg.region))}, nil
 	case profile["role_arn"] != "":
-		return nil, errors.New("dht cannot assume the role_arn of an AWS profile: use another profile " +
-			"with credential_process = aws configure export-credentials --profile NAME")
+		return nil, errors.New("dht cannot assume the role_arn of an AWS profile: " + exportAdvice)
 	case cmp.Or(profile["aws_access_key_id"], profile["sso_role_name"]) != "":
 		return &profileCredentials{getenv: getenv}, nil
 	case profile["credential_process"] != "":
-		verbatim, err := readProfileWith(getenv, ini.LoadOptions{IgnoreInlineComment: true, PreserveSurroundedQuote: true})
-		if err != nil {
-			return nil, err
-		}
 		return newProcessCredentials(verbatim["credential_process"])
 	case cmp.Or(getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"), getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI")) != "":
 		return &credentials.IAM{}, nil // IAM reads these variables itself
@@ -111,18 +117,37 @@ type profileCredentials struct {
 
 func (p *profileCredentials) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
 	value, err := p.FileAWSCredentials.RetrieveWithCredContext(cc)
-	if err == nil {
+	profile, verbatim, readErr := readProfile(p.getenv)
+	switch {
+	case err == nil:
+		value.AccessKeyID = uncut(value.AccessKeyID, verbatim["aws_access_key_id"])
+		value.SecretAccessKey = uncut(value.SecretAccessKey, verbatim["aws_secret_access_key"])
+		value.SessionToken = uncut(value.SessionToken, verbatim["aws_session_token"])
 		return value, nil
-	}
-	if _, err := readProfile(p.getenv); err != nil { // the library's error would quote the bad line
-		return value, err
+	case readErr != nil: // the library's error would quote the bad line
+		return value, readErr
+	case profile["sso_session"] == "" && uncut(profile["sso_start_url"], verbatim["sso_start_url"]) != profile["sso_start_url"]:
+		return value, fmt.Errorf("dht cuts the AWS profile's sso_start_url at its #, and may miss the login: %s (%w)", exportAdvice, err)
 	}
 	return value, fmt.Errorf("cannot get the credentials of the AWS profile: %w", err)
 }
 
-// readProfile returns the settings of the current profile.
-func readProfile(getenv func(string) string) (map[string]string, error) {
-	return readProfileWith(getenv, ini.LoadOptions{})
+var trailingComment = regexp.MustCompile(`\s+[#;].*`)
+
+// uncut restores the end of a value that the INI parser cut at a # or ; inside a word, where AWS's tools see no comment.
+func uncut(parsed, verbatim string) string {
+	if whole := trailingComment.ReplaceAllString(verbatim, ""); parsed != "" && strings.HasPrefix(whole, parsed) {
+		return whole
+	}
+	return parsed
+}
+
+// readProfile returns the settings of the current profile, first as minio parses them, and then with their quotes and comments.
+func readProfile(getenv func(string) string) (profile, verbatim map[string]string, err error) {
+	if profile, err = readProfileWith(getenv, ini.LoadOptions{}); err == nil {
+		verbatim, err = readProfileWith(getenv, ini.LoadOptions{IgnoreInlineComment: true, PreserveSurroundedQuote: true})
+	}
+	return profile, verbatim, err
 }
 
 func readProfileWith(getenv func(string) string, options ini.LoadOptions) (map[string]string, error) {

@@ -119,6 +119,60 @@ func TestKeysInProfileCanBeRotated(t *testing.T) {
 	})
 }
 
+func TestCommentInProfileMustStartAWord(t *testing.T) {
+	for written, want := range map[string]string{
+		"a#b;c":          "a#b;c",
+		"a;b # comment":  "a;b",
+		"a\t; comment":   "a",
+		"a ; one # two":  "a",
+		`"a" # comment`:  "a",
+		`"a"# comment`:   "a",
+		"`a #b` # other": "a #b",
+	} {
+		profile := "[default]\n"
+		for _, setting := range []string{"aws_access_key_id", "aws_secret_access_key", "aws_session_token", "ca_bundle"} {
+			profile += setting + " = " + written + "\n"
+		}
+		setOnlyAWSVariables(t, "AWS_CONFIG_FILE="+writeFile(t, profile))
+
+		cfg, err := readS3Config(os.Getenv)
+		must(t, err)
+		keys, err := cfg.credentials.RetrieveWithCredContext(nil)
+		must(t, err)
+		if got := [...]string{keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken, cfg.caBundle}; got != [...]string{want, want, want, want} {
+			t.Errorf("%s: got %q, want %q for each", written, got, want)
+		}
+	}
+}
+
+func TestEmptySessionTokenInProfileStaysEmpty(t *testing.T) {
+	for _, written := range []string{`""`, "#comment"} {
+		profile := "[default]\naws_access_key_id = a\naws_secret_access_key = b\naws_session_token = " + written
+		setOnlyAWSVariables(t, "AWS_CONFIG_FILE="+writeFile(t, profile))
+
+		cfg, err := readS3Config(os.Getenv)
+		must(t, err)
+		if keys, err := cfg.credentials.RetrieveWithCredContext(nil); err != nil || keys.SessionToken != "" {
+			t.Errorf("%s: got the token %q and the error %v, want neither", written, keys.SessionToken, err)
+		}
+	}
+}
+
+// The home directory has no cached login, so no request is sent.
+func TestMissingSSOLoginIsExplainedIfStartURLHasHash(t *testing.T) {
+	for settings, want := range map[string]string{
+		"sso_start_url = https://sso.example/start#":                  "export-credentials",
+		"sso_start_url = https://sso.example/start # comment":         "aws sso login",
+		"sso_start_url = https://sso.example/start#\nsso_session = s": "aws sso login",
+	} {
+		setOnlyAWSVariables(t, "AWS_CONFIG_FILE="+writeFile(t, "[default]\nsso_role_name = r\nsso_account_id = 1\n"+settings))
+		cfg, err := readS3Config(os.Getenv)
+		must(t, err)
+		_, err = cfg.credentials.RetrieveWithCredContext(nil)
+		expectMessage(t, err, want)
+	}
+}
+
 func TestWorkloadIdentityIsRefreshed(t *testing.T) {
 	token := writeFile(t, "SECRET0")
 	for _, source := range []struct{ settings, response, refusal string }{
@@ -170,7 +224,7 @@ func TestBundledCAsAreUsedWhenSystemHasNone(t *testing.T) {
 func TestUTF16AWSFilesAreRejectedWithEncodingError(t *testing.T) {
 	name := writeFile(t, "\xff\xfe[\x00a\x00]\x00\r\x00\n\x00")
 
-	_, profileErr := readProfile(func(string) string { return name })
+	_, profileErr := readS3Config(func(string) string { return name })
 	_, rootsErr := loadRoots(name, nil)
 
 	expectMessage(t, profileErr, "it is UTF-16")

@@ -39,6 +39,8 @@ func TestEndpointSettingsAreHonouredOrCauseWarning(t *testing.T) {
 		url  = " AWS_ENDPOINT_URL_S3=https://"
 	)
 	profile := "AWS_CONFIG_FILE=" + writeFile(t, "[default]\nregion = us-west-2\nuse_fips_endpoint = true\ns3 =\n  use_dualstack_endpoint = true\n")
+	twoStores := "AWS_CONFIG_FILE=" + writeFile(t, "[default]\nendpoint_url = https://a.test\n"+
+		"[profile b]\nendpoint_url = https://b.test\n[profile c]\nendpoint_url = https://c.test\nignore_configured_endpoint_urls = true\n")
 
 	for _, c := range []struct{ bucket, settings, host, warning string }{
 		{"bkt", "", "bkt.s3.amazonaws.com", ""},
@@ -69,6 +71,15 @@ func TestEndpointSettingsAreHonouredOrCauseWarning(t *testing.T) {
 		{"b.kt", "AWS_REGION=xx-north-9" + url + "store.test", "store.test", ""},
 		{"b.kt", "AWS_REGION=xx-north-9", "s3.us-east-1.amazonaws.com", "tries us-east-1"},
 		{"bkt", "AWS_REGION=auto", "bkt.s3.us-east-1.amazonaws.com", "not one of Amazon's"},
+
+		{"bkt", twoStores + " AWS_DEFAULT_PROFILE=b", "a.test", "AWS_DEFAULT_PROFILE is ignored"},
+		{"bkt", twoStores + " AWS_DEFAULT_PROFILE=default AWS_PROFILE=b", "b.test", "AWS_DEFAULT_PROFILE is ignored"},
+		{"bkt", twoStores + " AWS_DEFAULT_PROFILE=b AWS_PROFILE=b", "b.test", ""},
+		{"bkt", twoStores + " AWS_DEFAULT_PROFILE=default", "a.test", ""},
+		{"bkt", twoStores + " AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=true", "a.test", "ENDPOINT_URLS is ignored"},
+		{"bkt", twoStores + " AWS_PROFILE=c", "c.test", "ENDPOINT_URLS is ignored"},
+		{"bkt", twoStores + " AWS_PROFILE=c AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=false", "c.test", ""},
+		{"bkt", "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=true", "bkt.s3.amazonaws.com", ""},
 	} {
 		host, warnings := firstDial(t, c.bucket, strings.Fields(c.settings+" AWS_ACCESS_KEY_ID=SECRET1 AWS_SECRET_ACCESS_KEY=SECRET2")...)
 		if host != c.host || !strings.Contains(warnings, c.warning) || (warnings == "") != (c.warning == "") {

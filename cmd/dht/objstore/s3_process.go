@@ -106,7 +106,7 @@ func (p *processCredentials) run(ctx context.Context) (credentials.Value, error)
 //
 // Quotes group words if they open at the start of a word or after "=". Elsewhere they are text, as in O'Brien or in JSON.
 // A backslash is text too, as in DOMAIN\user, unless it escapes a closing double quote or, except on Windows, a space.
-// An unquoted # or ; starts a comment, as in the rest of the file.
+// An unquoted # or ; at the start of a word begins a comment. Inside a word, as in a URL, it is text.
 func splitCommand(line string, isWindows bool) (words []string, err error) {
 	var word strings.Builder
 	var quote byte // the open quote; 0 outside quotes
@@ -129,7 +129,7 @@ func splitCommand(line string, isWindows bool) (words []string, err error) {
 			quote = 0
 		case quote != 0:
 			word.WriteByte(c)
-		case c == '#' || c == ';':
+		case !inWord && (c == '#' || c == ';'):
 			line = line[:i]
 			continue
 		case c == ' ' || c == '\t':

@@ -40,6 +40,7 @@ func TestCredentialProcessMayHaveQuotesAndNoArgument(t *testing.T) {
 		`"` + program + `" "a;b#c"`: "a;b#c",
 		"login a # a comment":       "a",
 		`"login a"`:                 "a",
+		"login a#b;c ;a comment":    "a#b;c",
 	} {
 		withS3(t, func(t *testing.T, f *fakeS3) {
 			c := openWithProcess(t, f, command)
@@ -115,6 +116,8 @@ func TestCommandIsSplitAtUnquotedSpaces(t *testing.T) {
 		{`/my\ tools/a "say \"b\""`, false, `/my tools/a|say "b"`},
 		{`a DOMAIN\user O'Brien {"b":1}`, false, `a|DOMAIN\user|O'Brien|{"b":1}`},
 		{`"C:\Program Files\a.exe" C:\b\ \\host\c`, true, `C:\Program Files\a.exe|C:\b\|\\host\c`},
+		{`a --url https://sso.example/start#/ --role B`, false, "a|--url|https://sso.example/start#/|--role|B"},
+		{"a b;c d# e\t#f", false, "a|b;c|d#|e"},
 		{`a "SECRET1`, false, "the credential_process of the AWS profile has a quote that is not closed"},
 		{`" " a`, false, "the credential_process of the AWS profile names no program"},
 	} {
