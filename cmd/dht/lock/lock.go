@@ -31,9 +31,11 @@ func Command(p *cli.Program) *cobra.Command {
 	var node cli.Remote
 	var encoded cli.EncodedFlag
 	var ttl time.Duration
+	var value string
 	f := cli.NewFlagGroup("Flags")
 	encoded.AddTo(f, "KEY")
 	f.TimeVar(&ttl, "ttl", "", 30*time.Second, "`TIME` the lock expires if it is not renewed for this long")
+	f.StringVar(&value, "value", "", "publish `TEXT`, such as a leader's address, while the lock is held; keep it well below 64 KiB")
 
 	cmd := &cobra.Command{
 		Use:   "lock KEY -- COMMAND [ARG...]",
@@ -73,7 +75,7 @@ dht lock nightly --timeout 1s -- ./report.sh   # skip if already running`,
 
 		return p.Connect(cmd, &node, cli.KeysScope, func(ctx context.Context, c *client.Client) error {
 			waiter := lockWaiter{Program: p, client: c, key: key}
-			lock, err := waiter.acquire(ctx, ttl, timeout)
+			lock, err := waiter.acquire(ctx, []byte(value), ttl, timeout)
 			if err != nil {
 				return err
 			}

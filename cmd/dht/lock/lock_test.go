@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
 	"pipelinedht/cmd/dht/term"
+	"pipelinedht/httpapi/client"
 	"pipelinedht/tests/harness"
 )
 
@@ -30,6 +32,25 @@ func TestLockRunsCommandAndReturnsItsStatus(t *testing.T) {
 	n.Run(t, "", "put", "k", "somebody else's").Expect(t, "put", cli.ExitOK, "")
 	n.Run(t, "", "lock", "--timeout", "100ms", "k", "--", "true").Expect(t, "a lock that others hold", cli.ExitConditionFailed, "")
 	n.Run(t, "", "get", "k").Expect(t, "the others' lock", cli.ExitOK, "somebody else's")
+}
+
+func TestLockPublishesValueToObservers(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	const value = "wéb%201:8080\nvalue=2" // --encoded applies only to KEY
+	result := startLocked(t, n, `touch "$1"; for i in $(seq 6000); do sleep 0.01; done`, "--encoded", "--value", value)
+
+	holder, err := client.New(n.Address).LockHolder(t.Context(), "k")
+	if err != nil || string(holder.Value) != value {
+		t.Errorf("got the holder's value %q and the error %v, want %q", holder.Value, err, value)
+	}
+	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
+	<-result
+}
+
+func TestLockDoesNotRunCommandWithUnusableValue(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "lock", "--value", "", "k", "--", "echo", "ran").Expect(t, "an empty value", cli.ExitUsage, "")
+	n.Run(t, "", "lock", "--value", strings.Repeat("v", 100<<10), "k", "--", "echo", "ran").Expect(t, "a value of 100 KiB", cli.ExitError, "")
 }
 
 // For a cron job, exit status 4 means that another machine runs the job. That is not true if no node responds.
@@ -70,11 +91,11 @@ func TestLockReportsWhyItWaits(t *testing.T) {
 }
 
 // startLocked runs script under dht lock, and waits until it has created the file "$1". The channel gets the result.
-func startLocked(t *testing.T, n *clitest.Node, script string) <-chan clitest.Result {
+func startLocked(t *testing.T, n *clitest.Node, script string, flags ...string) <-chan clitest.Result {
 	t.Helper()
 	file, result := filepath.Join(t.TempDir(), "runs"), make(chan clitest.Result, 1)
 	go func() {
-		result <- n.Run(t, "", "lock", "--ttl", "1s", "k", "--", "sh", "-c", script, "sh", file)
+		result <- n.Run(t, "", slices.Concat([]string{"lock", "--ttl", "1s"}, flags, []string{"k", "--", "sh", "-c", script, "sh", file})...)
 	}()
 	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		if _, err := os.Stat(file); err == nil {

@@ -35,7 +35,7 @@ const (
 
 // acquire waits for the lock until waitCtx is done or timeout has passed (0 means no limit). A signal cancels waitCtx,
 // but that does not release an acquired lock, because signals are then meant for COMMAND.
-func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration) (*client.Lock, error) {
+func (w *lockWaiter) acquire(waitCtx context.Context, value []byte, ttl, timeout time.Duration) (*client.Lock, error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(waitCtx))
 	limitCtx := waitCtx
 	if timeout > 0 {
@@ -48,7 +48,7 @@ func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration
 	pollCtx, stopPolling := context.WithCancel(ctx)
 	var polling sync.WaitGroup
 	polling.Go(func() { w.reportWait(pollCtx) })
-	lock, err := w.client.Lock(ctx, w.key, ttl)
+	lock, err := w.client.LockWithValue(ctx, w.key, ttl, value)
 	stopPolling()
 	polling.Wait()
 
