@@ -70,6 +70,27 @@ function signalOnly(call, options, refused = []) {
 }
 
 /**
+ * Returns the options of a listing that count must refuse, because ignoring them could change the number. A bound that
+ * excludes no key with the prefix is harmless.
+ * @param {string} prefix
+ * @param {any} options
+ */
+function refusedByCount(prefix, options) {
+	const [lowest, start, before] = [prefix, options?.start, options?.before].map(key => sortableOf(String(key)))
+	const refused = ["after", "delimiter"]
+	if (start > lowest) refused.push("start")
+	if (before < lowest || before.startsWith(lowest)) refused.push("before")
+	if (options?.prefix !== prefix) refused.push("prefix")
+	return refused
+}
+
+/**
+ * Returns one character for each byte of a key, so that < compares keys as the nodes do.
+ * @param {string} key
+ */
+const sortableOf = key => escapeKey(key).replace(/%(..)/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
+
+/**
  * An Op that has been checked. Integers are their digits, and the version is the header If-Match.
  * @typedef {{
  *     op: string, key: string, value?: string | Uint8Array, ttl?: number | "keep", version?: string, absent?: boolean,
@@ -281,9 +302,16 @@ function ifMatchOf(version) {
 	return text === "*" || text.endsWith('"') ? text : `"${text}"`
 }
 
-/** @param {any} seen */
+/**
+ * Returns the header If-None-Match for wait. An object without a version stands for a missing key. But a lock, its holder,
+ * a put event, a value or a batch's results were meant as the current state, and would make a loop of waits spin.
+ * @param {any} seen
+ */
 function versionSeen(seen) {
-	if (typeof seen !== "object" || seen instanceof Promise) throw new TypeError("the version of seen is missing: give a record, or null")
+	const isOtherResult = typeof seen.token === "number" || seen.kind === "put" || seen instanceof Uint8Array || seen[0]?.version
+	if (typeof seen !== "object" || seen instanceof Promise || (isOtherResult && !seen.version)) {
+		throw new TypeError("the version of seen is missing: give the record that get or wait returned, or null")
+	}
 	return ifMatchOf(seen.version || 0)
 }
 
@@ -430,5 +458,6 @@ const conditionOf = (version, absent) => ({
 
 export {
 	batchOperationOf, bytesOf, checked, conditionOf, environment, escapeKey, ifMatchOf, integerOf, keyOf, latin1Of,
-	operationOf, pathOf, prefixOf, queryOf, rules, secondsOf, shown, signalOnly, tokenOf, urlsOf, versionSeen, warn,
+	operationOf, pathOf, prefixOf, queryOf, refusedByCount, rules, secondsOf, shown, signalOnly, tokenOf, urlsOf, versionSeen,
+	warn,
 }

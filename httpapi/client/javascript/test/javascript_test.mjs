@@ -42,6 +42,14 @@ test("refuses what it would take for something else", async () => {
 		[() => table.put("k", "v", new Map([["ttl", 30]])), /is not an option/],
 		[() => table.put("k", "v", { signal: new AbortController() }), /no AbortSignal/],
 		[() => table.count("k", { after: "k" }), /after is not an option/],
+		[() => table.count("log/", { start: "log/c" }), /start is not an option/],
+		[() => table.count("log/", { start: "m" }), /start is not an option/],
+		[() => table.count("log/", { before: "log/c" }), /before is not an option/],
+		[() => table.count("log/", { before: "log/" }), /before is not an option/],
+		[() => table.count("log/", { before: "a" }), /before is not an option/],
+		[() => table.count("", { before: "m" }), /before is not an option/],
+		[() => table.count("\uffff", { start: "😀" }), /start is not an option/], // UTF-16 sorts them the other way round.
+		[() => table.count("", { prefix: "log/" }), /prefix is not an option/],
 		[() => table.batch([{ op: "add", key: "k" }], { atomic: true }), /use atomic/],
 		[() => table.add("k", 2 ** 60), /bigint/],
 		[() => table.delete("k", 7), /7 is not an option/],
@@ -73,6 +81,27 @@ test("refuses what it would take for something else", async () => {
 		[() => new Table("localhost", "s3cret"), /^a string is not an option/],
 	]) await assert.rejects(async () => call(), { name: "TypeError", message }, String(call))
 	assert.equal(await table.get("k"), null)
+})
+
+test("count accepts a listing's options if they exclude no key", async t => {
+	t.mock.method(console, "warn", () => {})
+	await table.batch([{ op: "put", key: "counted/a", value: "" }, { op: "put", key: "counted/日本", value: "" }])
+	for (const options of [
+		{ start: undefined, before: null }, { start: "", before: "" }, { start: "counted/", before: "counted0" },
+		{ start: "a", before: "z" }, { prefix: "counted/", limit: 1, reverse: true },
+	]) assert.equal(await table.count("counted/", options), 2, JSON.stringify(options))
+})
+
+test("wait refuses other calls' results that have no version, and says what to pass", async t => {
+	await table.lock(t.name, async lock => {
+		const record = await table.get(t.name)
+		for (const seen of [await table.lockHolder(t.name), lock, { kind: "put", record }, record.bytes, [record]]) {
+			await assert.rejects(table.wait(t.name, seen), { name: "TypeError", message: /give the record that get or wait returned/ })
+		}
+		for (const seen of [{}, { text: "a default" }, { kind: "delete" }, { ...record, token: 7 }]) {
+			assert.equal((await table.wait(t.name, seen, { timeout: 0 })).version, lock.token)
+		}
+	})
 })
 
 test("checks an array before it sends any of it", async t => {
