@@ -160,16 +160,19 @@ func TestEmptySessionTokenInProfileStaysEmpty(t *testing.T) {
 
 // The home directory has no cached login, so no request is sent.
 func TestMissingSSOLoginIsExplainedIfStartURLHasHash(t *testing.T) {
-	for settings, want := range map[string]string{
-		"sso_start_url = https://sso.example/start#":                  "export-credentials",
-		"sso_start_url = https://sso.example/start # comment":         "aws sso login",
-		"sso_start_url = https://sso.example/start#\nsso_session = s": "aws sso login",
+	for settings, wantAdvice := range map[string]bool{
+		"sso_start_url = https://sso.example/start#":                  true,
+		"sso_start_url = https://sso.example/start # comment":         false,
+		"sso_start_url = https://sso.example/start#\nsso_session = s": false,
 	} {
 		setOnlyAWSVariables(t, "AWS_CONFIG_FILE="+writeFile(t, "[default]\nsso_role_name = r\nsso_account_id = 1\n"+settings))
 		cfg, err := readS3Config(os.Getenv)
 		must(t, err)
 		_, err = cfg.credentials.RetrieveWithCredContext(nil)
-		expectMessage(t, err, want)
+		expectMessage(t, err, "aws sso login")
+		if strings.Contains(fmt.Sprint(err), exportAdvice) != wantAdvice {
+			t.Errorf("%q: got %v, want the advice to export the credentials: %t", settings, err, wantAdvice)
+		}
 	}
 }
 
