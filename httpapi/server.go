@@ -107,6 +107,7 @@ func New(cfg Config) *Server {
 	s.conns = httpconn.NewServer(httpconn.Config{
 		Handler:        s,
 		MaxConnections: s.service.Limits().Connections,
+		MaxSockets:     s.service.Scale().Sockets,
 		WithArrival:    s.withArrival,
 		PrepareRequest: s.prepareRequest,
 		Drain:          s.Drain,

@@ -27,7 +27,7 @@ func TestQueuedHandshakesAlternateBetweenNewestAndOldestLiveClient(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {
 		var order []string
 		l := recordingListener(&order)
-		l.clientQueue.enter()
+		l.nextSlot().clientQueue.enter()
 		for name := range strings.FieldsSeq("dead a b c d dead dead e") {
 			near, far := net.Pipe()
 			go tls.Client(near, &tls.Config{ServerName: name}).Handshake()
@@ -38,7 +38,7 @@ func TestQueuedHandshakesAlternateBetweenNewestAndOldestLiveClient(t *testing.T)
 			}
 		}
 
-		l.clientQueue.leave(true)
+		l.nextSlot().clientQueue.leave(true)
 		synctest.Wait()
 		if want := strings.Fields("e a d b c"); !slices.Equal(order, want) {
 			t.Errorf("got handshakes in the order %v, want %v", order, want)
@@ -53,7 +53,7 @@ func TestNodeHandshakeDoesNotWaitInClientQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 		l := &Listener{Credentials: credentials, Logger: slog.New(slog.DiscardHandler)}
-		l.clientQueue.enter()
+		l.nextSlot().clientQueue.enter()
 
 		near, far := net.Pipe()
 		go tls.Client(near, credentials.dialConfig(true)).Handshake()

@@ -33,13 +33,27 @@ type Listener struct {
 	// clients resume sessions, the configuration must manage its own session tickets.
 	Clients func(*tls.ClientHelloInfo) (*tls.Config, error)
 	Logger  *slog.Logger // logs failed handshakes, which anyone who reaches the port can cause
+	// MaxHandshakes is how many TLS handshakes may use the CPU at a time. 0 means one.
+	MaxHandshakes int
 
-	// handshakeMu lets only one TLS handshake use the CPU at a time. Each takes 0.3 ms, and anyone can start thousands.
-	// If all could run, they would delay the heartbeats to other nodes, and this node would lose its primaries.
-	handshakeMu sync.Mutex
-	// clientQueue holds clients before they compete for handshakeMu. During a flood of clients, a reconnecting node then
-	// waits for one client at each handshake step, instead of for all of them.
+	initOnce sync.Once
+	slots    []handshakeSlot
+	lastSlot atomic.Uint64
+}
+
+// handshakeSlot computes one TLS handshake at a time. Each takes 0.3 ms, and anyone can start thousands. If all could
+// run, they would delay the heartbeats to other nodes, and this node would lose its primaries.
+type handshakeSlot struct {
+	cpu sync.Mutex // held while a handshake computes, but not while it waits for the network
+	// clientQueue holds clients before they compete for cpu. During a flood of clients, a reconnecting node then waits
+	// for one client at each handshake step, instead of for all of them.
 	clientQueue handshakeQueue
+}
+
+// nextSlot assigns the slots to handshakes in rotation.
+func (l *Listener) nextSlot() *handshakeSlot {
+	l.initOnce.Do(func() { l.slots = make([]handshakeSlot, max(l.MaxHandshakes, 1)) })
+	return &l.slots[l.lastSlot.Add(1)%uint64(len(l.slots))]
 }
 
 const (
@@ -124,19 +138,20 @@ func (a *Accepted) sniff() error {
 
 	deadline := time.Now().Add(acceptTimeout)
 	a.SetDeadline(deadline)
+	slot := a.listener.nextSlot()
 	configFor := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		a.listener.handshakeMu.Unlock() // configFor may reload files, which must not block other handshakes
+		slot.cpu.Unlock() // configFor may reload files, which must not block other handshakes
 		cfg, err := a.listener.configFor(hello)
-		return cfg, cmp.Or(err, a.awaitTurn(hello, deadline))
+		return cfg, cmp.Or(err, a.awaitTurn(slot, hello, deadline))
 	}
 	raw := &rawConn{Conn: a.Conn, peeked: first}
 	s := &tlsConn{Conn: tls.Server(raw, &tls.Config{GetConfigForClient: configFor}), raw: raw}
 
-	a.listener.handshakeMu.Lock()
-	raw.handshakeMu = &a.listener.handshakeMu
+	slot.cpu.Lock()
+	raw.handshakeMu = &slot.cpu
 	err := s.Handshake()
 	raw.handshakeMu = nil
-	a.listener.handshakeMu.Unlock()
+	slot.cpu.Unlock()
 	if err != nil {
 		if strings.HasSuffix(err.Error(), "tls: bad record MAC") {
 			// OpenSSL sends its alert for a rejected certificate unencrypted. To Go that looks like a corrupt record.
@@ -153,14 +168,13 @@ func (a *Accepted) sniff() error {
 	return nil
 }
 
-// awaitTurn locks handshakeMu for the key exchange and the signature, and returns the result of checkOpen.
-func (a *Accepted) awaitTurn(hello *tls.ClientHelloInfo, deadline time.Time) (err error) {
-	l := a.listener
-	if !l.isFromNode(hello) {
-		l.clientQueue.enter()
-		defer func() { l.clientQueue.leave(err == nil) }()
+// awaitTurn locks slot.cpu for the key exchange and the signature, and returns the result of checkOpen.
+func (a *Accepted) awaitTurn(slot *handshakeSlot, hello *tls.ClientHelloInfo, deadline time.Time) (err error) {
+	if !a.listener.isFromNode(hello) {
+		slot.clientQueue.enter()
+		defer func() { slot.clientQueue.leave(err == nil) }()
 	}
-	l.handshakeMu.Lock()
+	slot.cpu.Lock()
 	return a.checkOpen(deadline)
 }
 

@@ -164,7 +164,7 @@ func (s *tlsConn) Read(p []byte) (int, error) {
 func (s *tlsConn) Close() error { return s.raw.Close() }
 
 // rawConn wraps a connection to replay bytes that were read ahead. During a TLS handshake, it also releases
-// Listener.handshakeMu while it waits for the network.
+// handshakeSlot.cpu while it waits for the network.
 type rawConn struct {
 	net.Conn
 	peeked      []byte

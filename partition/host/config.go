@@ -91,6 +91,8 @@ type Config struct {
 	// ReplyBytes limits the memory for large values that are being sent to other nodes or renewed. A single value is
 	// always admitted, however large. 0: 64 MiB.
 	ReplyBytes int64
+	// ListingWorkers limits the long pages and counts that are read at a time. 0 means one.
+	ListingWorkers int
 	// BackgroundRate caps the total bytes a second that this node reads for transfers, backups and its key index, or
 	// receives for restores. Transfers that block client writes are exempt. 0 means no cap.
 	BackgroundRate int

@@ -3,6 +3,7 @@ package kv
 import (
 	"cmp"
 	"context"
+	"math"
 	"time"
 
 	"pipelinedht/partition/admission"
@@ -17,10 +18,13 @@ import (
 //	transactions    Limits.Requests / 4   queues; a quarter as many again are admitted for keys without a backlog
 //	large values    Limits.LargeBytes     queues
 //	long polls      Limits.Waiting        is rejected immediately
-//	watches         Limits.LargeBytes     is rejected immediately
-//	pages, counts   maxPages, maxCounts   queues
+//	watches         Limits.LargeBytes *   is rejected immediately
+//	pages           maxPages *            queues
+//	counts          maxCounts             queues
 //	size reports    maxSizings            queues
 //	large scans     maxLargeScans         gets small pages; a snapshot queues
+//
+// Scale multiplies the limits marked *.
 //
 // Transactions may wait for each other's locks, so they must not occupy every request slot. Small values need no limit,
 // because each connection holds at most one.
@@ -35,10 +39,10 @@ type Limits struct {
 	// Connections from other nodes do not count. The protocol server enforces this limit.
 	Connections int
 
-	// Requests is the maximum number of concurrent Table requests. The default is 512. A higher limit is dangerous:
-	// heartbeats queue behind all runnable requests in Go's scheduler, and peers suspect a node after 1 s without a
-	// heartbeat. A much lower limit hurts during a failover, when blocked requests are guaranteed only half of the
-	// slots.
+	// Requests is the maximum number of concurrent Table requests. The default is 512. More than 256 per core is
+	// dangerous: heartbeats queue behind all runnable requests in Go's scheduler, and peers suspect a node after 1 s
+	// without a heartbeat. A much lower limit hurts during a failover, when blocked requests are guaranteed only half
+	// of the slots.
 	Requests int
 
 	// Waiting is the maximum number of long polls. The default is 32,768. A poll that holds more than 4 KiB counts
@@ -62,6 +66,24 @@ func (l Limits) WithDefaults() Limits {
 	l.LargeBytes = max(cmp.Or(l.LargeBytes, 256<<20), l.ValueBytes)
 	l.ReaderPause = cmp.Or(l.ReaderPause, 30*time.Second)
 	return l
+}
+
+// Scale fits the limits that are not part of Limits to a node's machine. The zero value suits 1 GiB, two cores and
+// plenty of file descriptors.
+type Scale struct {
+	Memory int // multiplies the limit on watches; 0 means 1
+	Work   int // multiplies the limits on pages, reading transactions and woken long polls; 0 means 1
+
+	// Sockets limits all client connections, including those in a long poll. The protocol server enforces it. 0 means
+	// no limit.
+	Sockets int
+	// WaitingSockets limits the sum of long polls and of the watches that Memory adds, so that they cannot hold every
+	// socket. 0 means no limit.
+	WaitingSockets int
+}
+
+func (s Scale) withDefaults() Scale {
+	return Scale{max(s.Memory, 1), max(s.Work, 1), cmp.Or(s.Sockets, math.MaxInt), cmp.Or(s.WaitingSockets, math.MaxInt)}
 }
 
 // SmallValue is the size up to which a value does not count towards Limits.LargeBytes.
@@ -92,8 +114,10 @@ type Reservation struct {
 func (s *Service) NewReservation() Reservation { return Reservation{memory: s.memory} }
 
 // Grow adds n bytes, or returns ErrBusy.
-func (r *Reservation) Grow(ctx context.Context, n int) error {
-	hold, err := r.memory.Admit(ctx, n)
+func (r *Reservation) Grow(ctx context.Context, n int) error { return r.growFrom(ctx, r.memory, n) }
+
+func (r *Reservation) growFrom(ctx context.Context, budget *admission.Budget, n int) error {
+	hold, err := budget.Admit(ctx, n)
 	if err != nil {
 		return err
 	}

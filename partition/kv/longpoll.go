@@ -32,7 +32,10 @@ const (
 	maxWoken = 64
 )
 
-var errPollDrained = fmt.Errorf("%w: this node is shutting down: send the long poll to another node", partition.ErrUnavailable)
+var (
+	errPollDrained     = fmt.Errorf("%w: this node is shutting down: send the long poll to another node", partition.ErrUnavailable)
+	errNoWaitingSocket = fmt.Errorf("%w: this node's open file limit allows no more long polls or watches", partition.ErrUnavailable)
+)
 
 // writeWait returns the key state that a conditional write waits for, or nil if the write cannot wait. Only IfAbsent
 // and IfPresent can wait, because a key never returns to an earlier version.
@@ -62,10 +65,14 @@ func (k *Key) longPoll(
 	}
 
 	cost := int64(max(minPollBytes, valueBytes+poll.RequestBytes))
-	if !s.pollMemory.TryAcquire(cost) {
+	if !s.polls.TryAcquire(cost) {
 		return fmt.Errorf("%w: this node has reached its limit of long polls", partition.ErrUnavailable)
 	}
-	defer s.pollMemory.Release(cost)
+	defer s.polls.Release(cost)
+	if !s.waitingSockets.TryAcquire(1) {
+		return errNoWaitingSocket
+	}
+	defer s.waitingSockets.Release(1)
 
 	if poll.OnWait != nil {
 		defer poll.OnWait()()

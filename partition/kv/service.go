@@ -6,8 +6,6 @@ import (
 	"log/slog"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"pipelinedht/partition"
 	"pipelinedht/partition/admission"
 	"pipelinedht/partition/logsample"
@@ -19,6 +17,7 @@ type Config struct {
 	Cluster Cluster
 	Access  Access // nil allows every request
 	Limits  Limits
+	Scale   Scale
 	Retired func() error // fails if the node has left its cluster and serves no keys; must be cheap; may be nil
 
 	AccessLog AccessLog
@@ -37,6 +36,7 @@ type Service struct {
 	cluster Cluster
 	access  Access
 	limits  Limits
+	scale   Scale
 	retired func() error
 
 	// Traffic statistics and logs.
@@ -49,6 +49,7 @@ type Service struct {
 	// Resource budgets shared by all clients; see limits.go.
 	requests   *admission.Budget // calls of the Table for single keys, batches and transactions
 	memory     *admission.Budget // bytes of large values that are being received or sent
+	results    *admission.Budget // bytes for the results of transactions; the same Budget as memory, except on a large node
 	woken      *admission.Budget // long polls that have been woken, while they execute
 	pages      *admission.Budget // pages that the Table is working on
 	largeScans *admission.Budget // scans with large pages, and snapshots
@@ -58,9 +59,10 @@ type Service struct {
 	transactions *admission.KeyBudget // transactions in flight
 	readers      *admission.KeyBudget // transactions in flight that contain gets
 
-	// Memory limits for requests that wait by design.
-	pollMemory  *semaphore.Weighted // bytes of long polls
-	watchMemory *semaphore.Weighted // bytes of watches
+	// Limits for requests that wait by design.
+	polls          *admission.Quota // bytes of long polls
+	watches        *admission.Quota // bytes of watches
+	waitingSockets *admission.Quota // see Scale.WaitingSockets
 
 	draining context.Context
 	drain    context.CancelFunc
@@ -69,34 +71,48 @@ type Service struct {
 // New returns a Service. It starts no goroutines.
 func New(cfg Config) *Service {
 	limits := cfg.Limits.WithDefaults()
+	scale := cfg.Scale.withDefaults()
+	readers := max(limits.LargeBytes/2/txn.MaxReadBytes, 1) * scale.Work
 	logger := cmp.Or(cfg.Logger, slog.Default())
 	s := &Service{
 		table:   cfg.Table,
 		cluster: cfg.Cluster,
 		access:  cmp.Or[Access](cfg.Access, unrestricted{}),
 		limits:  limits,
+		scale:   scale,
 		retired: cfg.Retired,
 		log:     requestLog{access: cfg.AccessLog, handler: logger.Handler(), sampled: logsample.Logger(logger)},
 
 		requests:     admission.NewBudget(limits.Requests),
 		transactions: admission.NewKeyBudget(max(limits.Requests/4, 1)),
-		readers:      admission.NewKeyBudget(max(limits.LargeBytes/2/txn.MaxReadBytes, 1)),
+		readers:      admission.NewKeyBudget(readers),
 		memory:       admission.NewBudget(limits.LargeBytes + partition.MaxFields), // so that the largest value fits
-		woken:        admission.NewBudget(maxWoken),
-		pages:        admission.NewBudget(maxPages),
+		woken:        admission.NewBudget(maxWoken * scale.Work),
+		pages:        admission.NewBudget(maxPages * scale.Work),
 		largeScans:   admission.NewBudget(maxLargeScans),
 		counts:       admission.NewBudget(maxCounts),
 		sizings:      admission.NewBudget(maxSizings),
 
-		pollMemory:  semaphore.NewWeighted(int64(limits.Waiting) * minPollBytes),
-		watchMemory: semaphore.NewWeighted(int64(limits.LargeBytes)),
+		polls:          admission.NewQuota(int64(limits.Waiting) * minPollBytes),
+		watches:        admission.NewQuota(int64(limits.LargeBytes) * int64(scale.Memory)),
+		waitingSockets: admission.NewQuota(int64(scale.WaitingSockets)),
 	}
+
+	// More cores do not store large values faster, so Limits.LargeBytes does not grow with the readers.
+	s.results = s.memory
+	if scale.Work > 1 {
+		s.results = admission.NewBudget((readers + readers/4) * txn.MaxReadBytes)
+	}
+
 	s.draining, s.drain = context.WithCancel(context.Background())
 	return s
 }
 
 // Limits returns the limits in force, with defaults filled in.
 func (s *Service) Limits() Limits { return s.limits }
+
+// Scale returns Config.Scale, with defaults filled in.
+func (s *Service) Scale() Scale { return s.scale }
 
 // Authenticates reports whether the Service checks credentials. If it does not, a server can pass an empty Caller.
 func (s *Service) Authenticates() bool { return s.access.Restricts() }

@@ -13,7 +13,7 @@ import (
 // maxTransactionSlots is the most slots of Limits.Requests that one transaction uses. Transactions queue for a hot key
 // at its primary, where admission control cannot see or shed them. This cap and Service.transactions therefore limit
 // them to half of the slots for one hot key, and five eighths in all. Service.readers limits their gets to the same shares
-// of Limits.LargeBytes.
+// of Limits.LargeBytes, except on a large node, where Service.results is a separate budget.
 const maxTransactionSlots = 2
 
 // Transaction is a set of operations on distinct keys that take effect together or not at all. Operations are added one
@@ -91,7 +91,7 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 			return txn.Response{}, err
 		}
 		defer reader.Release()
-		if err := memory.Grow(ctx, min(txn.MaxReadBytes, s.limits.LargeBytes/2)); err != nil {
+		if err := memory.growFrom(ctx, s.results, min(txn.MaxReadBytes, s.limits.LargeBytes/2)); err != nil {
 			return txn.Response{}, err
 		}
 	}

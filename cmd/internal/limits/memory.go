@@ -1,4 +1,4 @@
-// Package limits derives a node's budgets from the resources of its process: memory, open files and disk space.
+// Package limits derives a node's budgets from the resources of its process: memory, cores, open files and disk space.
 package limits
 
 import (
@@ -12,7 +12,6 @@ import (
 
 	"pipelinedht/cmd/internal/memlimit"
 	"pipelinedht/cmd/internal/status"
-	"pipelinedht/partition/kv"
 	"pipelinedht/partition/storage"
 )
 
@@ -29,6 +28,7 @@ import (
 // garbage. Each part admits at least one value, however large it is.
 type Memory struct {
 	limit                 int64 // the process's limit; math.MaxInt64 if there is none
+	units                 int   // see maxUnits
 	Store, Clients, Peers int64 // 0: no limit
 	ownsProcess           bool
 }
@@ -38,6 +38,7 @@ type Memory struct {
 func NewMemory(inMemory, ownsProcess bool) Memory {
 	m := divide(memlimit.Process(), memlimit.Machine(), inMemory)
 	m.ownsProcess = ownsProcess
+	m.units = memoryUnits(m.limit, memlimit.Machine(), ownsProcess)
 	return m
 }
 
@@ -151,36 +152,4 @@ func (m Memory) Use() (u status.Memory) {
 		u.Used = pages * uint64(os.Getpagesize())
 	}
 	return u
-}
-
-// A connection takes connectionBytes while its client sends or reads slowly, and waitingBytes in a long poll.
-const (
-	connectionBytes = 64 << 10
-	waitingBytes    = 24 << 10
-)
-
-// ForClients never lowers the limit on concurrent requests below minRequests, which is enough for a few batches.
-const minRequests = 64
-
-// ForClients lowers the limits on client connections, requests and large values to fit the process's memory and open
-// file limits.
-func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
-	within := func(wanted int, limit int64) int { return int(max(min(int64(wanted), limit), 1)) } // 0 would stand for the default
-	limits.LargeBytes = within(limits.LargeBytes, m.Clients)
-	limits.Connections = within(limits.Connections, m.limit/connectionsDivisor/connectionBytes)
-	limits.Waiting = within(limits.Waiting, m.limit/waitingDivisor/waitingBytes)
-
-	wanted := limits.Connections
-	all := connectionsWithin(openFileLimit(), limits.Connections+limits.Waiting)
-	limits.Waiting = min(limits.Waiting, max(all-limits.Connections, all/4, 1))
-	limits.Connections = min(limits.Connections, max(all-limits.Waiting, 1))
-	// Allow fewer requests than connections. Blocked requests are shed only when a new request queues for a slot, and
-	// no new request can arrive if the blocked requests hold every connection.
-	limits.Requests = min(limits.Requests, max(limits.Connections/2, minRequests))
-
-	if limits.Connections < wanted {
-		log.Warn("the open file limit allows only a few client connections: raise it (ulimit -n)",
-			"clients", limits.Connections, "files", openFileLimit())
-	}
-	return limits
 }

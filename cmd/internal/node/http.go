@@ -20,7 +20,8 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 		Cluster: heldCluster{n},
 		Retired: n.retiredErr,
 		Access:  n.security.Access,
-		Limits:  n.memory.ForClients(n.cfg.Limits, n.log),
+		Limits:  n.clients.Limits,
+		Scale:   n.clients.Scale,
 
 		AccessLog: n.cfg.AccessLog,
 		Logger:    n.log,

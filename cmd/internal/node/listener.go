@@ -21,7 +21,7 @@ type port struct {
 
 // listen opens the port. If nodes or clients use TLS, it adds a listener that distinguishes node connections from
 // client connections.
-func (p *port) listen(ctx context.Context, cfg *Config, sec *security.Guard, log *slog.Logger) error {
+func (p *port) listen(ctx context.Context, cfg *Config, sec *security.Guard, maxHandshakes int, log *slog.Logger) error {
 	if err := p.open(ctx, cfg, log); err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func (p *port) listen(ctx context.Context, cfg *Config, sec *security.Guard, log
 	}
 
 	handshakeLog := httpapi.Sparse(log) // rate-limited, because anyone who reaches the port can cause these lines
-	secured := &transport.Listener{Listener: p.listener, Credentials: sec.Credentials, Logger: handshakeLog}
+	secured := &transport.Listener{Listener: p.listener, Credentials: sec.Credentials, MaxHandshakes: maxHandshakes, Logger: handshakeLog}
 	if sec.Certificate != nil {
 		secured.Clients = sec.Certificate.For
 	}

@@ -31,6 +31,7 @@ import (
 type Node struct {
 	cfg      Config
 	memory   limits.Memory
+	clients  limits.Clients
 	log      *slog.Logger
 	allLogs  logSwitch // the handler behind cfg.Logger; closeParts turns it off
 	started  time.Time
@@ -178,7 +179,8 @@ func (n *Node) open(ctx context.Context) error {
 	if n.security, err = security.Open(n.cfg.security(), n.log); err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if err := n.port.listen(ctx, &n.cfg, &n.security, n.log); err != nil {
+	n.clients = n.memory.ForClients(n.cfg.Limits, n.log)
+	if err := n.port.listen(ctx, &n.cfg, &n.security, n.clients.Scale.Work, n.log); err != nil {
 		return err
 	}
 

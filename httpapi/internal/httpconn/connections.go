@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// connections tracks all client connections and enforces Config.MaxConnections.
+// connections tracks all client connections and enforces Config.MaxConnections and Config.MaxSockets.
 //
 // Each connection uses memory and a file descriptor. If the server rejected new connections at the limit, clients that
 // connect and send nothing could lock everyone else out. Instead, it evicts the first of these that exists:
@@ -21,10 +21,13 @@ import (
 //   - the connection whose client has stopped reading or sending the longest, if for at least stalledEvictAfter
 //   - the new connection, because all others have a request in progress
 //
-// Connections in a long poll do not count, because they could lock other clients out for minutes. When the poll ends,
-// its connection counts again, and is closed after the response if the server is then over the limit.
+// Among thousands of connections, "the longest" is judged from a random sample; see candidatesLocked.
+//
+// Connections in a long poll count only towards MaxSockets, because they could lock other clients out for minutes. When
+// the poll ends, its connection counts again, and is closed after the response if the server is then over the limit.
 type connections struct {
 	limit      int
+	sockets    int
 	isShedding atomic.Bool // every response closes its connection; see Server.Shed
 
 	mu         sync.Mutex
@@ -66,10 +69,13 @@ func (c *connections) onConnState(nc net.Conn, state http.ConnState) {
 	client.setState(state)
 	client.resetHeaderCount(true)
 	c.open[client] = true
-	if c.countedLocked() > c.limit {
+	if c.countedLocked() > c.limitLocked() {
 		c.evictLocked(client)
 	}
 }
+
+// limitLocked returns the limit on the counted connections, which is lower while long polls hold scarce sockets.
+func (c *connections) limitLocked() int { return min(c.limit, c.sockets-len(c.waiting)) }
 
 // countedLocked returns the number of connections that count towards the limit.
 func (c *connections) countedLocked() int { return len(c.open) - c.numAborted - len(c.waiting) }
@@ -115,11 +121,26 @@ func (c *connections) evictLocked(newest *clientConn) {
 type candidates struct {
 	unread, idle, stalled oldest
 	newest                *clientConn
+	visited               int // the size of the sample
 }
 
+// The search for candidates ends after idleSample idle connections, the oldest of which is typically in the oldest
+// percent of all. If idle connections are rare, it ends after busySample connections that are not in a long poll.
+const (
+	idleSample = 128
+	busySample = 4096
+)
+
+// candidatesLocked samples the connections, because a scan of all would take a millisecond for each new connection. Go
+// starts each iteration of a map at a random place.
 func (c *connections) candidatesLocked(newest *clientConn) candidates {
 	found := candidates{newest: newest}
 	for conn, counts := range c.open {
+		if found.idle.seen == idleSample || found.visited > busySample+len(c.waiting)+c.numAborted {
+			break
+		}
+		found.visited++
+
 		switch {
 		case !counts || conn == newest:
 		case !conn.inState(http.StateActive):
@@ -153,11 +174,13 @@ func (c *connections) tryEvictLocked(found candidates) bool {
 type oldest struct {
 	conn  *clientConn
 	since int64
+	seen  int // calls of consider
 }
 
 // consider keeps conn if it is the oldest candidate so far. since is when conn became idle or blocked, in Unix
 // nanoseconds, or 0 if it is not.
 func (o *oldest) consider(conn *clientConn, since int64) {
+	o.seen++
 	if since != 0 && (o.conn == nil || since < o.since) {
 		o.conn = conn
 		o.since = since

@@ -30,6 +30,8 @@ type Config struct {
 	// MaxConnections limits the open connections, not counting those in a long poll. At most half as many multiplexed
 	// requests run at a time.
 	MaxConnections int
+	// MaxSockets limits the open connections, including those in a long poll.
+	MaxSockets int
 
 	// WithArrival adds a txn.Arrival, if the node needs one, to the context of a new connection. Handlers use it to
 	// detect requests that may have waited through a long pause of the node.
@@ -64,7 +66,9 @@ type Server struct {
 var errClosed = errors.New("the node is stopping")
 
 func NewServer(cfg Config) *Server {
-	s := &Server{cfg: cfg, conns: newConnections(cfg.MaxConnections), workers: &workerPool{freeSlots: cfg.MaxConnections / 2}}
+	s := &Server{cfg: cfg, conns: newConnections(cfg.MaxConnections)}
+	s.conns.sockets = cfg.MaxSockets
+	s.workers = &workerPool{freeSlots: min(cfg.MaxConnections, cfg.MaxSockets) / 2}
 	s.base, s.cancel = context.WithCancelCause(context.Background())
 	s.http = &http.Server{
 		Handler:           http.HandlerFunc(s.serveNetHTTP),

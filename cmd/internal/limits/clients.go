@@ -1,0 +1,83 @@
+package limits
+
+import (
+	"log/slog"
+	"math"
+
+	"pipelinedht/partition/kv"
+)
+
+// The defaults of kv.Limits suit one unit: 1 GiB and two cores. A node with n units multiplies its limits by n, up to
+// maxUnits, and so keeps the tested ratio of work to resources. Connections and watches need only memory. Work in
+// progress, such as requests and TLS handshakes, needs both memory and cores.
+const (
+	unitBytes = 1 << 30
+	unitCPUs  = 2
+	maxUnits  = 8
+)
+
+// A connection takes connectionBytes while its client sends or reads slowly, and waitingBytes in a long poll.
+const (
+	connectionBytes = 64 << 10
+	waitingBytes    = 24 << 10
+)
+
+// minRequests is the lowest limit on concurrent requests. It is enough for a few batches.
+const minRequests = 64
+
+// A long page of a listing takes several MiB while it is built. A node builds one at a time, and one more for every
+// listingWorkerBytes of memory beyond smallNodeBytes.
+const (
+	smallNodeBytes     = 256 << 20
+	listingWorkerBytes = 32 << 20
+)
+
+// memoryUnits returns the units in the process's limit or the machine's memory (0 if unknown), whichever is less. A
+// node that shares its process cannot tell how much is meant for it, and gets one unit.
+func memoryUnits(limit, machine int64, ownsProcess bool) int {
+	if machine != 0 {
+		limit = min(limit, machine)
+	}
+	if !ownsProcess || limit == math.MaxInt64 {
+		return 1
+	}
+	return int(min(max(limit/unitBytes, 1), maxUnits))
+}
+
+// Clients holds the limits on a node's clients. They are fixed when the node starts.
+type Clients struct {
+	Limits         kv.Limits
+	Scale          kv.Scale // Scale.Work is also the limit on concurrent TLS handshakes
+	ListingWorkers int      // see host.Config
+}
+
+// ForClients fits the limits of one unit to the process's memory, cores and open file limit.
+func (m Memory) ForClients(unit kv.Limits, log *slog.Logger) Clients {
+	return m.forClients(unit, availableCPUs(), openFileLimit(), log)
+}
+
+func (m Memory) forClients(limits kv.Limits, cpus float64, files uint64, log *slog.Logger) Clients {
+	within := func(wanted int, limit int64) int { return int(max(min(int64(wanted), limit), 1)) } // 0 would stand for the default
+	scale := kv.Scale{Memory: m.units, Work: within(int(cpus)/unitCPUs, int64(m.units))}
+	limits.LargeBytes = within(limits.LargeBytes, m.Clients)
+	limits.Waiting = within(limits.Waiting, m.limit/waitingDivisor/waitingBytes)
+	unitConnections := within(limits.Connections, m.limit/connectionsDivisor/connectionBytes)
+	limits.Connections = unitConnections * scale.Memory
+
+	// Ordinary connections may use the sockets that long polls leave free, because an idle connection can be evicted.
+	// Long polls and watches cannot be evicted, so they must leave some sockets to the other requests.
+	scale.Sockets = connectionsWithin(files, limits.Connections+limits.Waiting)
+	limits.Waiting = min(limits.Waiting, max(scale.Sockets-unitConnections, scale.Sockets/4, 1))
+	scale.WaitingSockets = max(limits.Waiting, scale.Sockets-limits.Connections/2)
+	guaranteed := max(scale.Sockets-limits.Waiting, 1)
+	if guaranteed < unitConnections {
+		log.Warn("the open file limit allows only a few client connections: raise it (ulimit -n)", "clients", scale.Sockets, "files", files)
+	}
+
+	// Allow fewer requests than connections. Blocked requests are shed only when a new request queues for a slot, and
+	// no new request can arrive if the blocked requests hold every connection.
+	limits.Requests = min(limits.Requests*scale.Work, max(guaranteed/2, minRequests))
+
+	workers := within(int(math.Ceil(cpus))/2, 1+(m.limit-smallNodeBytes)/listingWorkerBytes)
+	return Clients{Limits: limits, Scale: scale, ListingWorkers: workers}
+}
