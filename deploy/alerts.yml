@@ -145,6 +145,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The setting '{{ $labels.setting }}' has differed between nodes for an hour, which can make requests fail after a failover. 'dht status' names the nodes. See docs/operations/monitoring.md#settings-that-differ"
+      - alert: DHTLimitReached
+        # One burst stays in the rate for five minutes, so it does not alert.
+        expr: rate(dht_limit_rejected_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps turning clients away at its limit on {{ $labels.limit }}. See docs/operations/troubleshooting.md#a-limit-is-reached"
       - alert: DHTLogLosesLines
         expr: increase(dht_log_lines_dropped_total[1h]) > 0
         labels: {severity: warning}

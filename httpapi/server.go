@@ -113,6 +113,7 @@ func New(cfg Config) *Server {
 		Drain:          s.Drain,
 		Logger:         cfg.Logger,
 	})
+	s.service.ReportConnections(s.conns.Usage)
 	s.metrics = newMetrics(cfg.Registry, s.conns)
 
 	s.keys = &keyHandler{cfg.Name, s.service, cfg.Cluster, s.limiter, s.conns, s.metrics}

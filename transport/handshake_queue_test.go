@@ -62,3 +62,30 @@ func TestNodeHandshakeDoesNotWaitInClientQueue(t *testing.T) {
 		}
 	})
 }
+
+func TestBusySlotDoesNotDelayOtherSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var computed []string
+		l := recordingListener(&computed)
+		l.handshakes.Limit = 2
+		busy := l.nextSlot()
+		busy.clientQueue.enter()
+
+		for name := range strings.FieldsSeq("a b c") {
+			near, far := net.Pipe()
+			go tls.Client(near, &tls.Config{ServerName: name}).Handshake()
+			go (&Accepted{Conn: far, listener: l}).ConnectionState()
+			synctest.Wait()
+			far.Close()
+		}
+		if queued := l.handshakes.Queued.Load(); queued != 1 || !slices.Equal(computed, []string{"a", "c"}) {
+			t.Errorf("got the handshakes %v with %d queued, want a and c with 1 queued", computed, queued)
+		}
+
+		busy.clientQueue.leave(true)
+		synctest.Wait()
+		if queued, dropped := l.handshakes.Queued.Load(), l.handshakes.Dropped.Load(); queued != 0 || dropped != 1 {
+			t.Errorf("got %d queued and %d dropped handshakes, want 0 and 1", queued, dropped)
+		}
+	})
+}

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"pipelinedht/transport/private"
 )
 
 // Listener multiplexes a node's one port by the first byte of a connection, and for TLS by ALPN:
@@ -33,12 +35,11 @@ type Listener struct {
 	// clients resume sessions, the configuration must manage its own session tickets.
 	Clients func(*tls.ClientHelloInfo) (*tls.Config, error)
 	Logger  *slog.Logger // logs failed handshakes, which anyone who reaches the port can cause
-	// MaxHandshakes is how many TLS handshakes may use the CPU at a time. 0 means one.
-	MaxHandshakes int
 
-	initOnce sync.Once
-	slots    []handshakeSlot
-	lastSlot atomic.Uint64
+	handshakes private.Handshakes
+	initOnce   sync.Once
+	slots      []handshakeSlot
+	lastSlot   atomic.Uint64
 }
 
 // handshakeSlot computes one TLS handshake at a time. Each takes 0.3 ms, and anyone can start thousands. If all could
@@ -50,9 +51,13 @@ type handshakeSlot struct {
 	clientQueue handshakeQueue
 }
 
+func init() {
+	private.HandshakesOf = func(l any) *private.Handshakes { return &l.(*Listener).handshakes }
+}
+
 // nextSlot assigns the slots to handshakes in rotation.
 func (l *Listener) nextSlot() *handshakeSlot {
-	l.initOnce.Do(func() { l.slots = make([]handshakeSlot, max(l.MaxHandshakes, 1)) })
+	l.initOnce.Do(func() { l.slots = make([]handshakeSlot, max(l.handshakes.Limit, 1)) })
 	return &l.slots[l.lastSlot.Add(1)%uint64(len(l.slots))]
 }
 
@@ -170,12 +175,19 @@ func (a *Accepted) sniff() error {
 
 // awaitTurn locks slot.cpu for the key exchange and the signature, and returns the result of checkOpen.
 func (a *Accepted) awaitTurn(slot *handshakeSlot, hello *tls.ClientHelloInfo, deadline time.Time) (err error) {
-	if !a.listener.isFromNode(hello) {
+	l := a.listener
+	l.handshakes.Queued.Add(1)
+	defer l.handshakes.Queued.Add(-1)
+
+	if !l.isFromNode(hello) {
 		slot.clientQueue.enter()
 		defer func() { slot.clientQueue.leave(err == nil) }()
 	}
 	slot.cpu.Lock()
-	return a.checkOpen(deadline)
+	if err = a.checkOpen(deadline); err != nil {
+		l.handshakes.Dropped.Add(1)
+	}
+	return err
 }
 
 // checkOpen returns an error if the connection timed out, was evicted or lost its client while it was queued. Otherwise

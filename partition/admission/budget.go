@@ -38,6 +38,7 @@ type Budget struct {
 	used           int              // the sum of all holds; at most capacity
 	oldest, newest *Hold            // doubly linked list of holds, in order of admission
 	queue          []*queuedRequest // oldest first; the head needs more units than are free
+	rejected       int64            // see Usage.Rejected
 	isSampling     bool             // a timer will call sample
 }
 
@@ -53,6 +54,7 @@ type Hold struct {
 	units          int
 	conn           Conn // nil for a request without a connection, which is never shed
 	older, newer   *Hold
+	wasShed        bool
 	stalledSamples int   // consecutive samples spent blocked on the client without progress
 	movedBefore    int64 // bytes transferred on the connection when the current stall began
 }
@@ -68,9 +70,18 @@ func (b *Budget) Admit(ctx context.Context, units int) (*Hold, error) {
 	defer cancel()
 	h, err := b.Acquire(ctx, units)
 	if err != nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.rejected++
 		return nil, ErrBusy
 	}
 	return h, nil
+}
+
+func (b *Budget) Usage() Usage {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return Usage{Size: int64(b.capacity), Used: int64(b.used), Rejected: b.rejected}
 }
 
 // TryAcquire acquires units without blocking. It returns nil if they are not free or other requests are queued.

@@ -66,6 +66,13 @@ func (b *KeyBudget) Admit(ctx context.Context, keys []string) (h KeyHold, err er
 	return h, nil
 }
 
+// Usage describes all slots. It includes the requests that were rejected behind the backlog of a hot key.
+func (b *KeyBudget) Usage() Usage {
+	usage := b.all.Usage()
+	usage.Rejected += b.contended.Usage().Rejected
+	return usage
+}
+
 func (b *KeyBudget) tryUseDirectly(keys []string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -70,6 +70,10 @@ func (b *Budget) shedLocked() {
 			continue
 		}
 
+		if !h.wasShed {
+			h.wasShed = true
+			b.rejected++
+		}
 		h.conn.Admission().interruptWaits()
 		if h.isSlow() {
 			h.conn.Interrupt()

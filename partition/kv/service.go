@@ -64,6 +64,8 @@ type Service struct {
 	watches        *admission.Quota // bytes of watches
 	waitingSockets *admission.Quota // see Scale.WaitingSockets
 
+	connections func() ConnectionUsage
+
 	draining context.Context
 	drain    context.CancelFunc
 }
@@ -96,6 +98,7 @@ func New(cfg Config) *Service {
 		polls:          admission.NewQuota(int64(limits.Waiting) * minPollBytes),
 		watches:        admission.NewQuota(int64(limits.LargeBytes) * int64(scale.Memory)),
 		waitingSockets: admission.NewQuota(int64(scale.WaitingSockets)),
+		connections:    func() ConnectionUsage { return ConnectionUsage{} },
 	}
 
 	// More cores do not store large values faster, so Limits.LargeBytes does not grow with the readers.

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"math"
 
+	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition/kv"
 )
 
@@ -49,6 +50,22 @@ type Clients struct {
 	Limits         kv.Limits
 	Scale          kv.Scale // Scale.Work is also the limit on concurrent TLS handshakes
 	ListingWorkers int      // see host.Config
+	canGrow        bool     // more memory would allow more connections
+}
+
+// Evicting returns the status of a node whose connections have the given usage, or nil if there is nothing to report.
+func (c *Clients) Evicting(usage kv.ConnectionUsage) *status.Evicting {
+	if !usage.IsEvicting {
+		return nil
+	}
+
+	evicting := &status.Evicting{Limit: usage.Size}
+	if usage.Size < int64(c.Limits.Connections) {
+		evicting.RaisedBy = status.MoreFiles
+	} else if c.canGrow {
+		evicting.RaisedBy = status.MoreMemory
+	}
+	return evicting
 }
 
 // ForClients fits the limits of one unit to the process's memory, cores and open file limit.
@@ -62,6 +79,7 @@ func (m Memory) forClients(limits kv.Limits, cpus float64, files uint64, log *sl
 	limits.LargeBytes = within(limits.LargeBytes, m.Clients)
 	limits.Waiting = within(limits.Waiting, m.limit/waitingDivisor/waitingBytes)
 	unitConnections := within(limits.Connections, m.limit/connectionsDivisor/connectionBytes)
+	canGrow := unitConnections < limits.Connections || (m.ownsProcess && m.units < maxUnits)
 	limits.Connections = unitConnections * scale.Memory
 
 	// Ordinary connections may use the sockets that long polls leave free, because an idle connection can be evicted.
@@ -79,5 +97,5 @@ func (m Memory) forClients(limits kv.Limits, cpus float64, files uint64, log *sl
 	limits.Requests = min(limits.Requests*scale.Work, max(guaranteed/2, minRequests))
 
 	workers := within(int(math.Ceil(cpus))/2, 1+(m.limit-smallNodeBytes)/listingWorkerBytes)
-	return Clients{Limits: limits, Scale: scale, ListingWorkers: workers}
+	return Clients{Limits: limits, Scale: scale, ListingWorkers: workers, canGrow: canGrow}
 }

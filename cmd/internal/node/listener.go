@@ -15,8 +15,9 @@ import (
 
 // port is the node's one port, for clients and other nodes alike.
 type port struct {
-	listener net.Listener
-	address  string // the advertised host:port
+	listener   net.Listener
+	address    string              // the advertised host:port
+	handshakes *private.Handshakes // nil without TLS
 }
 
 // listen opens the port. If nodes or clients use TLS, it adds a listener that distinguishes node connections from
@@ -30,7 +31,9 @@ func (p *port) listen(ctx context.Context, cfg *Config, sec *security.Guard, max
 	}
 
 	handshakeLog := httpapi.Sparse(log) // rate-limited, because anyone who reaches the port can cause these lines
-	secured := &transport.Listener{Listener: p.listener, Credentials: sec.Credentials, MaxHandshakes: maxHandshakes, Logger: handshakeLog}
+	secured := &transport.Listener{Listener: p.listener, Credentials: sec.Credentials, Logger: handshakeLog}
+	p.handshakes = private.HandshakesOf(secured)
+	p.handshakes.Limit = maxHandshakes
 	if sec.Certificate != nil {
 		secured.Clients = sec.Certificate.For
 	}

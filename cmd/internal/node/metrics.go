@@ -68,6 +68,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 		prometheus.Labels{"version": build.Current().Version, "commit": build.Current().Commit})
 
 	c.collectOperations(s)
+	c.collectLimits(s)
 	c.collectCluster(s)
 	c.collectDivergence(s)
 	c.collectHost(s)
@@ -104,6 +105,26 @@ func (c collector) collectOperations(s metricSink) {
 		dropped = c.n.cfg.DroppedLogLines()
 	}
 	s.counter("dht_log_lines_dropped_total", "Log lines that were lost, because the log was not read in time.", dropped)
+}
+
+func (c collector) collectLimits(s metricSink) {
+	partitions := 0
+	if m := c.n.membership().Raft.Map(); m != nil {
+		partitions = len(m.Table)
+	}
+
+	limits := c.n.service.LimitUsage(partitions)
+	if h := c.n.port.handshakes; h != nil {
+		limits["tls_handshakes"] = kv.LimitUsage{Size: int64(h.Limit), Used: h.Queued.Load(), Rejected: h.Dropped.Load()}
+	}
+
+	for name, usage := range limits {
+		labels := prometheus.Labels{"limit": name}
+		s.send(prometheus.GaugeValue, "dht_limit_size", "Size of a limit on clients.", float64(usage.Size), labels)
+		s.send(prometheus.GaugeValue, "dht_limit_used", "How much of a limit is in use.", float64(usage.Used), labels)
+		s.send(prometheus.CounterValue, "dht_limit_rejected_total", "Requests that a limit has rejected, or connections that it has closed.",
+			float64(usage.Rejected), labels)
+	}
 }
 
 func (c collector) collectCluster(s metricSink) {

@@ -63,6 +63,7 @@ func (n *Node) report() *status.NodeReport {
 	usage, connections := n.server.Usage()
 	r.Usage = &usage
 	r.Connections = connections
+	r.Evicting = n.clients.Evicting(n.service.ConnectionUsage())
 	r.Operations = n.service.Operations()
 	r.SlowRequest = n.service.LastSlowRequest()
 	if n.cfg.DataDir == "" {

@@ -62,6 +62,9 @@ type NodeReport struct {
 	// of FILE".
 	SecretComment string `json:"secret_comment,omitempty"`
 
+	// Evicting is absent unless the node keeps evicting client connections that are still in use.
+	Evicting *Evicting `json:"evicting,omitempty"`
+
 	// Settings is sent only between nodes, because it contains fingerprints. Clients get Status.DifferingSettings.
 	Settings Settings `json:"settings,omitempty"`
 
@@ -71,6 +74,18 @@ type NodeReport struct {
 
 // IsFull reports whether the node refuses new values. r may be nil.
 func (r *NodeReport) IsFull() bool { return r != nil && r.Disk != nil && r.Disk.ReadOnly }
+
+// Evicting describes a limit on connections that is too low for the node's clients.
+type Evicting struct {
+	Limit    int64  `json:"limit"`
+	RaisedBy string `json:"raised_by,omitempty"` // MoreFiles or MoreMemory; absent if nothing raises the limit
+}
+
+// Kinds of Evicting.RaisedBy.
+const (
+	MoreFiles  = "files"
+	MoreMemory = "memory"
+)
 
 // Kinds of NodeReport.Storage.
 const (

@@ -34,6 +34,7 @@ type connections struct {
 	open       map[*clientConn]bool // false for an aborted connection whose handler is still running
 	numAborted int                  // number of false entries in open
 	waiting    map[net.Conn]bool    // the open connections that are in a long poll
+	evictions  evictions
 }
 
 func newConnections(limit int) *connections {
@@ -92,7 +93,11 @@ func (c *connections) endWaiting(nc net.Conn) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.waiting, nc)
-	return c.countedLocked() <= c.limit
+	isWithinLimit := c.countedLocked() <= c.limit
+	if !isWithinLimit {
+		c.evictions.record(time.Now(), 0)
+	}
+	return isWithinLimit
 }
 
 func (c *connections) countWaiting() int {
@@ -156,17 +161,24 @@ func (c *connections) candidatesLocked(newest *clientConn) candidates {
 
 // tryEvictLocked closes one of the candidates. It returns false if its choice was idle, but has since begun a request.
 func (c *connections) tryEvictLocked(found candidates) bool {
-	now := time.Now().UnixNano()
-	switch idle := found.idle.conn; {
+	now := time.Now()
+	victim := oldest{conn: found.newest, since: now.UnixNano()}
+	isBusy := false
+	switch {
 	case found.unread.olderThan(now, unreadEvictAfter):
-		c.abortLocked(found.unread.conn)
-	case idle != nil:
-		return c.closeIfInactiveLocked(idle)
+		victim, isBusy = found.unread, true
+	case found.idle.conn != nil:
+		victim = found.idle
 	case found.stalled.olderThan(now, stalledEvictAfter):
-		c.abortLocked(found.stalled.conn)
-	default:
-		return c.closeIfInactiveLocked(found.newest)
+		victim, isBusy = found.stalled, true
 	}
+
+	if isBusy {
+		c.abortLocked(victim.conn)
+	} else if !c.closeIfInactiveLocked(victim.conn) {
+		return false
+	}
+	c.evictions.record(now, victim.age(now))
 	return true
 }
 
@@ -187,8 +199,10 @@ func (o *oldest) consider(conn *clientConn, since int64) {
 	}
 }
 
-func (o *oldest) olderThan(now int64, d time.Duration) bool {
-	return o.conn != nil && now-o.since >= int64(d)
+func (o *oldest) age(now time.Time) time.Duration { return time.Duration(now.UnixNano() - o.since) }
+
+func (o *oldest) olderThan(now time.Time, d time.Duration) bool {
+	return o.conn != nil && o.age(now) >= d
 }
 
 // closeIfInactiveLocked closes conn unless it has a request in flight, and reports whether it did so. It dismisses the

@@ -57,6 +57,12 @@ func requestCases(t *testing.T) []alertCase {
 		{"the log collector stalls", 2, func(h metricHistory) {
 			h.set(t, "peer1", map[string]string{"dht_log_lines_dropped_total": "0+5x600"})
 		}, []string{"DHTLogLosesLines"}},
+		{"a node keeps evicting connections", 2, func(h metricHistory) {
+			h.set(t, "peer1", map[string]string{`dht_limit_rejected_total{limit="connections"}`: "0+50x600"})
+		}, []string{"DHTLimitReached"}},
+		{"two bursts of requests are rejected", 2, func(h metricHistory) {
+			h.set(t, "peer1", map[string]string{`dht_limit_rejected_total{limit="requests"}`: "0x60 5000x50 9000x500"})
+		}, nil},
 		{"one request in a hundred fails", 2, func(h metricHistory) {
 			h.setPuts(t, "ok", "0+1000x600")
 			h.setPuts(t, "failed", "0+11x600")

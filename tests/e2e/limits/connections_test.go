@@ -16,7 +16,7 @@ import (
 // those that have been idle longest, and serves every request.
 func TestConnectionLimitEvictsIdleConnections(t *testing.T) {
 	const maxConnections = 4096 // the node's limit
-	n := harness.Start(t, "peer1")
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Env: []string{"GOMEMLIMIT=1GiB"}})
 	for i := range 2 * maxConnections {
 		c, err := net.Dial("tcp", n.Address())
 		if errors.Is(err, syscall.EMFILE) {

@@ -62,3 +62,30 @@ func TestUlimitIsNotReportedAsCorruption(t *testing.T) {
 	n.Restart()
 	harness.VerifyValues(t, harness.Pairs{"k": "v"}, n)
 }
+
+// With 1,024 files, clients get 128 sockets, of which long polls may take 32.
+func TestConnectionsAndLongPollsShareScarceFiles(t *testing.T) {
+	t.Parallel()
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Prefix: []string{"sh", "-c", `ulimit -n 1024; exec "$@"`, "sh"}})
+	awaitUsed := func(limit string, want float64) {
+		harness.Await(t, 30*time.Second, "the limit on "+limit+" is full", func() error {
+			used, err := n.Metric(fmt.Sprintf("dht_limit_used{limit=%q}", limit))
+			if err == nil && used != want {
+				err = fmt.Errorf("got %v, want %v", used, want)
+			}
+			return err
+		})
+	}
+
+	for range 150 {
+		slowClient(t, n, "")
+	}
+	n.Close() // the node may have evicted this client's connection
+	awaitUsed("connections", 128)
+
+	for range 32 {
+		slowClient(t, n, "GET /db/none HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\n\r\n")
+	}
+	awaitUsed("long_polls", 32)
+	awaitUsed("connections", 96)
+}

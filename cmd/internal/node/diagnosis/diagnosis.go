@@ -102,6 +102,7 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.noteRollbacks()
 	s.noteIndexes()
 	s.noteExpiryLag()
+	s.noteEvictions()
 	s.noteAcceptedComments()
 	s.noteDifferingSettings(CompareSettings(m.Peers, o.Reports))
 	s.dropSettings()

@@ -1,0 +1,26 @@
+package diagnosis
+
+import (
+	"fmt"
+
+	"pipelinedht/cmd/internal/status"
+)
+
+// noteEvictions adds a note for each node that keeps evicting connections that are still in use.
+func (s *evaluation) noteEvictions() {
+	for _, node := range s.Nodes {
+		if !node.Responsive || node.Evicting == nil {
+			continue
+		}
+
+		remedy := "this node's limit cannot be raised, so use fewer connections"
+		switch node.Evicting.RaisedBy {
+		case status.MoreFiles:
+			remedy = "restart it with a higher open file limit (ulimit -n), or use fewer connections"
+		case status.MoreMemory:
+			remedy = "restart it with more memory (each GiB allows 4096), or use fewer connections"
+		}
+		s.Notes = append(s.Notes, fmt.Sprintf("%s keeps closing connections that clients still use, because it has reached its limit of %d; %s",
+			node.Name, node.Evicting.Limit, remedy))
+	}
+}

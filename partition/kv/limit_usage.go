@@ -1,0 +1,46 @@
+package kv
+
+import "pipelinedht/partition/admission"
+
+// LimitUsage describes one limit.
+type LimitUsage = admission.Usage
+
+// ConnectionUsage describes the limit on connections, which the protocol server enforces.
+type ConnectionUsage struct {
+	LimitUsage
+	IsEvicting bool // the server keeps evicting connections that are still in use
+}
+
+// ReportConnections sets the source of ConnectionUsage. The protocol server calls it before it serves requests.
+func (s *Service) ReportConnections(source func() ConnectionUsage) { s.connections = source }
+
+func (s *Service) ConnectionUsage() ConnectionUsage { return s.connections() }
+
+// LimitUsage describes each limit, by its name in the metrics. The limit on watches depends on the cluster's
+// number of partitions.
+func (s *Service) LimitUsage(partitions int) map[string]LimitUsage {
+	readers := s.readers.Usage()
+	if s.results != s.memory {
+		readers.Rejected += s.results.Usage().Rejected
+	}
+
+	return map[string]LimitUsage{
+		"connections":          s.connections().LimitUsage,
+		"long_polls":           inMultiplesOf(minPollBytes, s.polls.Usage()),
+		"watches":              inMultiplesOf(s.watchCost(partitions), s.watches.Usage()),
+		"waiting_files":        s.waitingSockets.Usage(),
+		"requests":             s.requests.Usage(),
+		"transactions":         s.transactions.Usage(),
+		"reading_transactions": readers,
+		"large_value_bytes":    s.memory.Usage(),
+		"pages":                s.pages.Usage(),
+		"snapshots":            s.largeScans.Usage(),
+		"counts":               s.counts.Usage(),
+		"size_reports":         s.sizings.Usage(),
+	}
+}
+
+// inMultiplesOf converts a usage in bytes to a number of requests of the given cost.
+func inMultiplesOf(cost int64, u LimitUsage) LimitUsage {
+	return LimitUsage{Size: u.Size / cost, Used: u.Used / cost, Rejected: u.Rejected}
+}
