@@ -1,7 +1,6 @@
 package admission
 
 import (
-	"slices"
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
@@ -32,8 +31,7 @@ type keyUse struct {
 type Contender struct {
 	contention *Contention
 	keys       []*keyUse // in the keys' order
-	hotKey     int
-	turn       *turn // nil until AwaitTurn
+	turn       *turn     // nil until AwaitTurn
 }
 
 // Join registers a transaction, which must call Leave exactly once. Its keys must be in ascending order.
@@ -56,30 +54,45 @@ func (c *Contention) Join(keys [][]byte) *Contender {
 			use = &keyUse{hash: hash}
 			c.keys[hash] = use
 		}
-		t.keys[i] = use
-	}
-
-	t.hotKey = hotKey(t.keys)
-	for _, use := range t.keys {
 		use.users++
+		t.keys[i] = use
 	}
 	return t
 }
 
-// hotKey returns the index of the key that has more users than all other keys together, or 0 if there is none. Deciding
-// at another key than the lowest costs a copy of the receipt and may cost the attempt (see package txn), so it is
-// pointless unless it removes the transaction's bottleneck.
-func hotKey(keys []*keyUse) int {
-	all := 0
-	for _, use := range keys {
-		all += use.users
-	}
-	return max(slices.IndexFunc(keys, func(use *keyUse) bool { return use.users > all-use.users }), 0)
-}
+// riskyMoveFactor is how many times the other keys' users a key needs to be hot, if an attempt that is decided there may
+// well be wasted. TestMovedAnchorsKeepTheirGainsAndLossesAcrossShapesOfContention in package host shows its effects.
+const riskyMoveFactor = 3
 
-// HotKey returns the index of the key that the transaction should not lock, judging by the other transactions at Join. It
-// is 0, the lowest key, unless another key is more contended than all the rest.
-func (t *Contender) HotKey() int { return t.hotKey }
+// HotKey returns the index of the key that the transaction should not lock. That is 0, the lowest key, unless the other
+// transactions use another key more than all the rest together. Deciding at such a key (see package txn) is pointless
+// unless it removes the transaction's one bottleneck.
+//
+// A bare majority is not enough if the attempt may lock the rest in vain. That happens if the operation on the hot key
+// fails, which mayFail reports as possible, or if two of the rest are contended too, so that attempts yield to each other.
+func (t *Contender) HotKey(mayFail func(index int) bool) int {
+	t.contention.mu.Lock()
+	defer t.contention.mu.Unlock()
+
+	all, contendedKeys := 0, 0
+	for _, use := range t.keys {
+		all += use.users - 1
+		if use.users > 1 {
+			contendedKeys++
+		}
+	}
+
+	for i, use := range t.keys {
+		users, factor := use.users-1, 1
+		if contendedKeys > 2 || mayFail(i) {
+			factor = riskyMoveFactor
+		}
+		if users > factor*(all-users) {
+			return i
+		}
+	}
+	return 0
+}
 
 // Leave ends the transaction's use of its keys. wasWasteful reports that it failed, or spent much work on conflicts.
 func (t *Contender) Leave(wasWasteful bool) {

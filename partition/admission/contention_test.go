@@ -18,14 +18,29 @@ func TestHotKeyHasMoreUsersThanAllOtherKeysTogether(t *testing.T) {
 		{"two equally hot keys", []string{"b c", "b c", "b c"}, 0},
 		{"a hot key, and a higher one that is split", []string{"b c", "b c2", "b c"}, 1},
 		{"as many users as the other keys", []string{"a c", "b c"}, 0},
-		{"more users than the other keys", []string{"a c", "b c", "c"}, 2},
+		{"more users than one other key", []string{"a c", "c"}, 2},
+		{"three times the users of two other keys", []string{"a c", "b c", "c", "c", "c", "c"}, 0},
+		{"over three times the users of two other keys", []string{"a c", "b c", "c", "c", "c", "c", "c"}, 2},
 	} {
 		var contention Contention
 		for _, keys := range c.others {
 			contention.Join(bytes.Fields([]byte(keys)))
 		}
-		if got := contention.Join(bytes.Fields([]byte("a b c"))).HotKey(); got != c.want {
+		if got := contention.Join(bytes.Fields([]byte("a b c"))).HotKey(func(int) bool { return false }); got != c.want {
 			t.Errorf("%s: got key %d, want %d", c.name, got, c.want)
+		}
+	}
+}
+
+func TestKeyWhoseOperationMayFailNeedsWideMarginToBeHot(t *testing.T) {
+	for hotUsers, want := range map[int]int{3: 0, 4: 1} {
+		var contention Contention
+		contention.Join(bytes.Fields([]byte("a")))
+		for range hotUsers {
+			contention.Join(bytes.Fields([]byte("b")))
+		}
+		if got := contention.Join(bytes.Fields([]byte("a b"))).HotKey(func(i int) bool { return i == 1 }); got != want {
+			t.Errorf("with %d users against 1: got key %d, want %d", hotUsers, got, want)
 		}
 	}
 }

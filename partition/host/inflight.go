@@ -129,23 +129,26 @@ func (c *lockedCore) abandonWaits(shouldAbandon func(*inflightOp) bool) {
 	c.mu.Unlock()
 
 	for _, w := range waiting {
-		if !shouldAbandon(w) {
-			continue
+		if shouldAbandon(w) {
+			c.abandon(w)
 		}
-
-		err := fmt.Errorf("%w: a write to the key is in progress", partition.ErrUnavailable)
-		if w.write {
-			err = fmt.Errorf("%w: not all replicas have stored the write yet", partition.ErrUnknown)
-		}
-
-		c.mu.Lock()
-		// If the operation is only waiting for a locked key, cancelling removes it from the queue, so it certainly has
-		// no effect.
-		if !w.finished {
-			c.node.Cancel(w.ticket, w.partition)
-			c.dispatchLocked()
-		}
-		w.finish(replica.Completion{Err: err})
-		c.mu.Unlock()
 	}
+}
+
+// abandon releases the caller of an operation, unless the operation has finished.
+func (c *lockedCore) abandon(w *inflightOp) {
+	err := fmt.Errorf("%w: a write to the key is in progress", partition.ErrUnavailable)
+	if w.write {
+		err = fmt.Errorf("%w: not all replicas have stored the write yet", partition.ErrUnknown)
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// If the operation is only waiting for a locked key, cancelling removes it from the queue, so it certainly has no
+	// effect.
+	if !w.finished {
+		c.node.Cancel(w.ticket, w.partition)
+		c.dispatchLocked()
+	}
+	w.finish(replica.Completion{Err: err})
 }

@@ -42,7 +42,7 @@ func TestFailedTransactionReportsLowestKeyConflictIfKeyIsAvailable(t *testing.T)
 		expect("with an idempotency key", "k", true, atOnce)
 
 		release := w.lock(1, putLine(lowest, "locked"))
-		expect("locked", "", false, atOnce)
+		expect("locked", "", false, txn.CheckTimeout+atOnce)
 		release()
 
 		w.del(1, lowest)

@@ -2,6 +2,7 @@ package host
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -24,9 +25,21 @@ func (ex *executor) steps(caller rpc.Caller, routes *router.Routes, steps []*txn
 		}
 	}
 
+	// A remote coordinator cannot cancel a Check that waits for a locked key, so the primary ends the wait itself.
+	isWaitingCheck := steps[0].Kind == txn.Check && steps[0].Wait
+	if isWaitingCheck {
+		ctx, cancel := context.WithTimeout(caller.Context, txn.CheckTimeout)
+		defer cancel()
+		caller.Context = ctx
+	}
+
 	budget := steps[0].MaxBytes // read before startStep overwrites MaxBytes
 	var done sync.WaitGroup
 	waiters := ex.startSteps(caller, steps, budget, &done)
+	if isWaitingCheck && waiters[0] != nil { // such a Check is sent alone
+		stop := context.AfterFunc(caller.Context, func() { ex.core.abandon(waiters[0]) })
+		defer stop()
+	}
 	done.Wait()
 
 	for i, s := range steps {

@@ -17,8 +17,13 @@ func (q *queuedWrite) holdsLocks() bool { return q.step != nil && q.step.HoldsLo
 // next Resolve serves both q and the oldest Prepare (T1).
 func (q *queuedWrite) overtakes() bool { return q.holdsLocks() && q.step.Kind == txn.Decide }
 
-// placeInQueue returns the index at which q joins the queue of l.
+// placeInQueue returns the index at which q joins the queue of l. A Check goes first, so that it waits only for the
+// current intent. It takes no lock, and so delays nothing behind it.
 func (p *primary) placeInQueue(l *keyLock, q *queuedWrite) int {
+	if q.step != nil && q.step.Kind == txn.Check {
+		return 0
+	}
+
 	place := len(l.queue)
 	if q.overtakes() && p.node.m.Level >= txn.MoveLevel {
 		for place > 0 && !l.queue[place-1].overtakes() {
