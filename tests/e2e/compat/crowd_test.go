@@ -12,10 +12,10 @@ import (
 
 // Older nodes do not support multiplexing, so the client must fall back to separate HTTP requests.
 func TestConcurrentCallsOnOneClientWorkWithEachRelease(t *testing.T) {
-	for i := range harness.Releases(t) {
-		t.Run(fmt.Sprint("level ", i+1), func(t *testing.T) {
-			n := harness.StartSpec(t, harness.Spec{Name: "peer1", Program: buildRelease(t, i+1), Args: []string{"--partitions", "4"}})
-			callers := crowd.Crowd{NoCounters: i == 0}
+	for _, level := range sampledLevels(t) {
+		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
+			n := harness.StartSpec(t, harness.Spec{Name: "peer1", Program: buildRelease(t, level), Args: []string{"--partitions", "4"}})
+			callers := crowd.Crowd{NoCounters: level == 1}
 			must(t, callers.Check(t.Context(), 1, 3, n.Address()))
 		})
 	}

@@ -33,6 +33,18 @@ const firstWithZones = "329308d"
 // firstWithBackup is the first of them that has also stored a backup.
 const firstWithBackup = "1b4f7b5d"
 
+// forEachStoredRelease runs test on a copy of the data of each release from first on. Each release gets a parallel subtest,
+// because the tests mostly wait for nodes to start, and because a subtest stops its nodes as soon as it ends.
+func forEachStoredRelease(t *testing.T, first string, test func(t *testing.T, release, dir string)) {
+	t.Parallel()
+	for _, release := range storedReleases[slices.Index(storedReleases, first):] {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			test(t, release, unpackRelease(t, release))
+		})
+	}
+}
+
 // unpackRelease returns a directory with the data that a release has stored.
 func unpackRelease(t *testing.T, release string) string {
 	t.Helper()
@@ -90,21 +102,17 @@ func checkIndexedKeys(t *testing.T, keys []string, nodes ...*harness.Node) {
 }
 
 func TestDataDirOfEachReleaseOpensStandalone(t *testing.T) {
-	t.Parallel()
-	for _, release := range storedReleases {
-		dir := unpackRelease(t, release)
+	forEachStoredRelease(t, storedReleases[0], func(t *testing.T, _, dir string) {
 		n := harness.StartSpec(t, harness.Spec{Name: "alone", Dir: dir, Durable: true})
 		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
 		n.Kill()
 		n.Restart()
 		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
-	}
+	})
 }
 
 func TestBackupOfEachReleaseRestores(t *testing.T) {
-	t.Parallel()
-	for _, release := range storedReleases[slices.Index(storedReleases, firstWithBackup):] {
-		dir := unpackRelease(t, release)
+	forEachStoredRelease(t, firstWithBackup, func(t *testing.T, release, dir string) {
 		n := harness.Start(t, "restored")
 		harness.RunCLI(t, n, harness.ExitOK, "restore", filepath.Join(dir, "alone.zst"))
 		must(t, n.Put("not in the backup", ""))
@@ -113,7 +121,7 @@ func TestBackupOfEachReleaseRestores(t *testing.T) {
 			t.Errorf("an exact restore of the backup of %s: got %+v", release, exact)
 		}
 		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
-	}
+	})
 }
 
 // In release 0.1.0 these flags mattered only on the node that bootstrapped a cluster. So other members may be
@@ -150,14 +158,12 @@ func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
 // new ports. None gets --zone, so each keeps its stored zone. Then some replicas move to a new node, and must equal
 // the others.
 func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
-	t.Parallel()
 	program := harness.Build(t, "failpoints")
 	spec := func(name, dir string) harness.Spec {
 		return harness.Spec{Name: name, Dir: dir, Durable: true, Program: program, Env: []string{"DHT_TEST_COMPARE=200ms"}}
 	}
 
-	for i, release := range storedReleases {
-		dir := unpackRelease(t, release)
+	forEachStoredRelease(t, storedReleases[0], func(t *testing.T, release, dir string) {
 		var nodes []*harness.Node
 		var contacts []string
 		for _, name := range []string{"peer3", "peer2", "peer1"} {
@@ -181,7 +187,7 @@ func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 		for _, p := range ring.Peers {
 			zones[p.Name] = p.Zone
 		}
-		if i >= slices.Index(storedReleases, firstWithZones) {
+		if slices.Index(storedReleases, release) >= slices.Index(storedReleases, firstWithZones) {
 			want = map[string]string{"peer1": "zone1", "peer2": "zone2", "peer3": "zone3"}
 		}
 		if !maps.Equal(zones, want) {
@@ -197,9 +203,5 @@ func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 		nodes = append(nodes, joiner)
 		harness.AwaitSettled(t, nodes)
 		must(t, harness.CheckReplicasAgree(time.Minute, nodes...))
-
-		for _, n := range nodes {
-			n.Kill()
-		}
-	}
+	})
 }

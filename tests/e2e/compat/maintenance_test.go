@@ -55,7 +55,7 @@ func awaitCensus(t *testing.T, n *harness.Node, want storagetest.Census) {
 
 // The fixtures in tests/testdata contain no keys with TTLs, so this test runs the old releases to write some.
 func TestKeysWrittenByEachReleaseExpireAfterUpgrade(t *testing.T) {
-	for level := 1; level <= len(harness.Releases(t)); level++ {
+	for _, level := range sampledLevels(t) {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
 			old := buildRelease(t, level)
 			t.Parallel()

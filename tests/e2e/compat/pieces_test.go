@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -63,9 +62,7 @@ func glob(t *testing.T, dir, pattern string) []string {
 
 func TestPiecewiseBackupOfEachReleaseRestores(t *testing.T) {
 	const firstWithPieces = "d8b761a6"
-	t.Parallel()
-	for _, release := range storedReleases[slices.Index(storedReleases, firstWithPieces):] {
-		dir := unpackRelease(t, release)
+	forEachStoredRelease(t, firstWithPieces, func(t *testing.T, release, dir string) {
 		if pieces := glob(t, dir, "in-pieces/*/pieces/*.zst"); len(pieces) < 2 {
 			t.Fatalf("%s has stored only the pieces %q", release, pieces)
 		}
@@ -74,7 +71,7 @@ func TestPiecewiseBackupOfEachReleaseRestores(t *testing.T) {
 		harness.RunCLI(t, n, harness.ExitOK, "restore", filepath.Join(dir, "in-pieces"))
 
 		checkStoredKeys(t, filepath.Join(dir, "in-pieces.txt"), n)
-	}
+	})
 }
 
 func TestOldReleaseReadsRepositoryUntilPiecewiseBackupCompletes(t *testing.T) {

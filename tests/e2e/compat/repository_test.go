@@ -5,7 +5,6 @@ package compat_test
 import (
 	"encoding/json"
 	"path/filepath"
-	"slices"
 	"testing"
 
 	"pipelinedht/tests/harness"
@@ -18,9 +17,7 @@ const incrementLevel = 7
 const firstWithRepository = "dad45d25"
 
 func TestRepositoryOfEachReleaseRestoresAndAcceptsNewBackups(t *testing.T) {
-	t.Parallel()
-	for _, release := range storedReleases[slices.Index(storedReleases, firstWithRepository):] {
-		dir := unpackRelease(t, release)
+	forEachStoredRelease(t, firstWithRepository, func(t *testing.T, release, dir string) {
 		repository := filepath.Join(dir, "repository")
 		restore := func(flags ...string) *harness.Node {
 			n := harness.Start(t, "restored")
@@ -44,7 +41,7 @@ func TestRepositoryOfEachReleaseRestoresAndAcceptsNewBackups(t *testing.T) {
 		latest := restore()
 		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), latest)
 		harness.ExpectOutput(t, latest, "yes", "get", "upgraded")
-	}
+	})
 }
 
 func TestBackupsAreNotIncrementalUntilAllNodesAreUpgraded(t *testing.T) {

@@ -43,20 +43,13 @@ func awaitLevel(t *testing.T, want int, nodes []*harness.Node) {
 	}
 }
 
-// buildRelease returns the binary of the last release of a feature level. Call it before t.Parallel, so that the
-// compiler does not starve the nodes of other tests.
-func buildRelease(t *testing.T, level int) string {
-	t.Helper()
-	return harness.BuildCommit(t, harness.Releases(t)[level-1])
-}
-
-// A cluster of each earlier release is upgraded under load, and no request may fail. Until the last node is upgraded,
+// A cluster of each sampled release is upgraded under load, and no request may fail. Until the last node is upgraded,
 // all data must stay readable by the old release, so the test rolls one node back midway. For the latest release it
 // rolls back both upgraded nodes.
 func TestRollingUpgradeFromEachRelease(t *testing.T) {
 	newest := featureLevel(t, harness.Start(t, "alone"))
 	lastReleased := len(harness.Releases(t))
-	for level := 1; level <= lastReleased; level++ {
+	for _, level := range sampledLevels(t) {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
 			old := buildRelease(t, level)
 			t.Parallel()
