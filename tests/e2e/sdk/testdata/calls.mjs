@@ -61,7 +61,13 @@ const calls = {
 	"table.lock(fresh, held, { ttl: x })": ["500", "499.5", "new Decimal(500)", "undefined", "null", "0", "Infinity"],
 	"table.lock(fresh, held, { wait: x })": ["500", "new Decimal(500)", "undefined", "true", "''", "Infinity", ...noWaits],
 	"table.lock(key, held, { wait: x })": noWaits,
+	"table.lock(fresh, () => table.lockHolder(fresh).then(holder => [...holder.bytes]), { value: x })": values,
+	"table.lockHolder(x).then(holder => holder?.token)": keys,
 	"all(table.keys(x))": keys,
+	"all(ranged().keys(key, { start: x }))": boundaries,
+	"all(ranged().keys(key, { before: x }))": boundaries,
+	"all(ranged().keys(key, { reverse: x }))": flags,
+	"all(ranged().records(key, { start: x }))": boundaries,
 	"all(table.keys(key, { after: x }))": boundaries,
 	"all(table.keys(key.slice(0, -2), { delimiter: x }))": boundaries,
 	"all(table.keys(key, { limit: x }))": [...integers, "Number.MAX_VALUE"],
@@ -126,6 +132,13 @@ function shown(result) {
 
 const table = new Table()
 const prefix = process.argv[2]
+
+/** Returns the table if its client has all the options for ranges, as from 0.27.0. Old clients may ignore unknown options. */
+function ranged() {
+	if (!table.lockHolder) throw new Error("this release lacks options for ranges")
+	return table
+}
+
 const cases = Object.entries(calls)
 	.flatMap(([call, args]) => args.map(argument => ({ call, argument })))
 	.map((one, number) => ({ ...one, folder: `${prefix}/${number}/`, result: "" }))
@@ -133,7 +146,7 @@ const written = await table.batch(cases.map(({ folder }) => ({ op: "put", key: f
 for (const [number, one] of cases.entries()) {
 	const [key, fresh] = [one.folder + "a/k", one.folder + "n"]
 	const names = {
-		Table, Decimal, table, all, first, key, fresh, node: process.env.DHT_ADDR, version: written[number],
+		Table, Decimal, table, ranged, all, first, key, fresh, node: process.env.DHT_ADDR, version: written[number],
 		put: { op: "put", key, value: "v" }, signal: new AbortController().signal, held: () => table.get(fresh).then(lifetime),
 	}
 	const call = compileFunction(`const x = ${one.argument}; return async () => ${one.call}`, Object.keys(names))(...Object.values(names))

@@ -75,11 +75,17 @@ CALLS = {
     "hold(table.lock(new, wait=x), new)": TIMES,
     "hold(table.lock(key, wait=x), key)": NO_WAITS,
     "hold(x.lock(new), new)": ["Shop()", "table.in_one_cluster()"],
+    "holder(table.lock(new, value=x), new)": VALUES,
+    "table.lock_holder(x)": KEYS,
     "list(table.keys(x))": KEYS,
+    "list(table.keys(key, start=x))": BOUNDARIES,
     "list(table.keys(key, after=x))": BOUNDARIES,
+    "list(table.keys(key, before=x))": BOUNDARIES,
+    "list(table.keys(key, reverse=x))": FLAGS,
     "list(table.keys(key[:-2], delimiter=x))": BOUNDARIES,
     "list(table.keys(key, limit=x))": [*INTEGERS, "inf"],
     "list(table.records(x))": KEYS,
+    "list(table.records(key, start=x))": BOUNDARIES,
     "table.count(x)": KEYS,
     "table.count(x) > 0": ["None", "''", "False"],
     "next(table.follow(x))": ["key", "key.encode()", "PurePath(key)"],
@@ -130,8 +136,15 @@ def hold(lock: contextlib.AbstractContextManager[object], prefix: str) -> list[s
         return [f"{record.key} {lifetime(record)}" for record in table.records(prefix)]
 
 
+def holder(lock: contextlib.AbstractContextManager[object], key: str) -> object:
+    """Returns what lock_holder reports while a lock is held."""
+    with lock:
+        return table.lock_holder(key)
+
+
 NAMES: dict[str, Any] = {
     "dht": dht, "Op": dht.Op, "table": table, "node": os.environ["DHT_ADDR"], "hold": hold, "Shop": Shop,
+    "holder": holder,
     "array": array.array, "Decimal": decimal.Decimal, "Fraction": fractions.Fraction, "Enum": enum.Enum,
     "timedelta": datetime.timedelta, "PurePath": pathlib.PurePosixPath, "UUID": uuid.UUID, "Index": Index,
     "UserString": collections.UserString, "inf": math.inf, "nan": math.nan,
