@@ -9,12 +9,12 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
 	"pipelinedht/partition/failpoint"
 	"pipelinedht/tests/harness"
+	"pipelinedht/tests/score"
 	"pipelinedht/tests/soak"
 )
 
@@ -25,7 +25,7 @@ const maxScoredWorlds = 30
 // TestScore measures how well the random simulations find bugs. For each failpoint (a planted bug), it prints how many
 // simulations were needed to catch it.
 func TestScore(t *testing.T) {
-	bugs, err := failpointsNamed(*bugsFlag)
+	bugs, err := score.Bugs(t, *bugsFlag)
 	harness.Must(t, err)
 	s := &scorer{t: t, firstSeed: soak.Seed(t), passingSeeds: make(map[uint64]bool)}
 
@@ -40,39 +40,6 @@ func TestScore(t *testing.T) {
 		caught++
 	}
 	fmt.Printf("caught %d of %d, from seed %d\n", caught, len(bugs), s.firstSeed)
-}
-
-// failpointsNamed resolves a comma-separated list of failpoints and groups. An empty list selects all failpoints. The
-// names come from the source code, so new failpoints are scored automatically.
-func failpointsNamed(list string) ([]failpoint.Rule, error) {
-	const path = "partition/failpoint/rules.go"
-	source, err := os.ReadFile("../../../" + path)
-	if err != nil {
-		return nil, err
-	}
-
-	var group string
-	byName := make(map[string][]failpoint.Rule)
-	groupOrRule := regexp.MustCompile(`// The rules of ([^.,]+)|Rule = "([^"]+)"`)
-	for _, match := range groupOrRule.FindAllStringSubmatch(string(source), -1) {
-		if match[1] != "" {
-			group = match[1]
-			continue
-		}
-		for _, name := range []string{match[2], group, ""} {
-			byName[name] = append(byName[name], failpoint.Rule(match[2]))
-		}
-	}
-
-	var bugs []failpoint.Rule
-	for name := range strings.SplitSeq(list, ",") {
-		found := byName[strings.TrimSpace(name)]
-		if found == nil {
-			return nil, fmt.Errorf("%q is neither a failpoint nor a group of them: see %s", name, path)
-		}
-		bugs = slices.Concat(bugs, found)
-	}
-	return bugs, nil
 }
 
 type scorer struct {
