@@ -13,8 +13,6 @@
 #   make test            Run the tests that every change must pass, with fixed seeds.
 #   make e2e             Run the end-to-end tests, which use real processes and third-party programs. [E2E=./tests/e2e/cli]
 #   make soak            Run the randomized tests at full size with new seeds, the planted-bug tests, make race and some fuzzing.
-#   make test-long       Run e2e and soak.
-#   make test-all        Run test, e2e and soak.
 #   make race            Run the most concurrent tests under the race detector.
 #   make fuzz            Fuzz every parser of external input. [FUZZ=2000x, the number of inputs per parser]
 #   make sim             Run long random simulations, and simulate a crash at every step of cluster changes. [SEED HISTORIES WORLDS]
@@ -65,10 +63,10 @@ WORLDS ?= 500
 TIME ?= 10m
 LENGTH ?= 1h
 FUZZ ?= 2000000x
-E2E ?= ./tests/chaos ./tests/faultinject ./tests/bench ./tests/e2e/...
+# Packages start in this order. The slow ones come early, so that none of them runs alone at the end.
+E2E ?= ./tests/chaos ./tests/faultinject ./tests/bench $(addprefix ./tests/e2e/,browser cluster runbook limits compat sessions ...)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 NFPM = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.3
-GOTESTSUM = gotest.tools/gotestsum@v1.13.0
 LAST_RELEASE = $(shell tail -n 1 tests/testdata/releases.txt | cut -d " " -f 1)
 CHAOS_REPORT ?= $(CURDIR)/bin/chaos.jsonl
 
@@ -177,13 +175,13 @@ lint test e2e soak: export GOGC = 300
 # long after the rest, so the other job runs at a lower priority. go vet is left to make lint, and the tests of the benchmark
 # and fault tools to make e2e.
 WHOLE_NODES = pipelinedht/cmd/internal/simulation
-OTHERS = $(filter-out $(WHOLE_NODES) pipelinedht/tests/bench pipelinedht/tests/chaos pipelinedht/tests/faultinject,$(shell $(GO) list ./...))
+LEFT_TO_E2E = $(addprefix pipelinedht/tests/,bench chaos faultinject)
+OTHERS = $(filter-out $(WHOLE_NODES) $(LEFT_TO_E2E),$(shell $(GO) list ./...))
 test: build
 	@$(GO) test $(THRIFTY) -vet=off $(WHOLE_NODES) & \
 	nice -n 5 $(GO) test $(THRIFTY) -vet=off -p 3 $(OTHERS); status=$$?; wait $$! && exit $$status
 
-# Like go test, but ends with a summary of the failed and skipped tests, with reasons.
-LONG_TEST = $(GO) run $(GOTESTSUM) --format standard-quiet -- -count=1 -vet=off -timeout 30m
+LONG_TEST = env GO='$(GO)' sh tests/local/long-test.sh
 
 # These tests mostly wait, so several run at once. The client tests (sdk) run alone, because a client switches away from a
 # node that takes a second to respond.
@@ -193,13 +191,14 @@ e2e: build
 		[ -z "$$packages" ] || $(LONG_TEST) -tags=e2e -p 2 -parallel 4 $$packages || status=1; \
 	done; exit $$status
 
-# The soak tag affects only packages whose tests import tests/soak. The failpoints tag adds the planted-bug tests, each of
-# which disables one protocol rule and expects a violation.
-SOAKED = $(shell $(GO) list -tags=soak -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/\[.*tests\/soak/ {print $$1}')
+# The failpoints tag adds the planted-bug tests, each of which disables one protocol rule and expects a violation.
+# tests/soak/jobs selects the tests that the two tags affect, and divides them into jobs that keep two cores busy.
+SOAK_TAGS = -tags=soak,failpoints
 soak: build
-	$(LONG_TEST) -tags=soak,failpoints $(SOAKED)
+	@$(GO) run ./tests/soak/jobs $(filter-out $(LEFT_TO_E2E),$(shell $(GO) list $(SOAK_TAGS) ./...)) >bin/soak-jobs.txt
+	xargs -L 1 -P 2 $(LONG_TEST) $(SOAK_TAGS) -p 1 <bin/soak-jobs.txt
 	$(LONG_TEST) -tags=e2e,soak -run 'Install|MakeDist|OnceAllNodesAreUpgraded|ReleasedPrograms' ./tests/e2e/deploy ./tests/e2e/sdk
-	@$(MAKE) --no-print-directory race fuzz FUZZ=2000x GUIDANCE='-gcflags=pipelinedht/...=-d=libfuzzer'
+	@$(MAKE) --no-print-directory race fuzz FUZZ=2000x GUIDANCE="-gcflags='pipelinedht/...=-d=libfuzzer -dwarf=false'"
 
 # The race detector slows tests down tenfold, so only the most concurrent tests use it. It also multiplies memory use, so
 # GOGC is reset to its default. -cpu 1 avoids a crash in simulated time (golang/go#78156). The detector needs cgo, and the
@@ -215,6 +214,7 @@ race:
 		$(addprefix ./partition/,admission kv router storage/memory)
 	$(RACE) -run '^($(RACE_MARKED))$$' $(RACE_PARTLY)
 
+# Older names for several targets at once.
 test-long: e2e soak
 
 test-all: test test-long

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -98,6 +100,33 @@ func TestManualNamesGoThatMakeSelects(t *testing.T) {
 		text, err := os.ReadFile(filepath.Join(moduleRoot, "docs", page))
 		if want := "`GOTOOLCHAIN=" + selected + "`"; err != nil || !strings.Contains(string(text), want) {
 			t.Errorf("%s does not mention %s (error: %v)", page, want, err)
+		}
+	}
+}
+
+// make soak names its end-to-end tests in a -run pattern, and no other target compiles the files that need both tags.
+func TestMakeSoakRunsEveryTestThatNeedsTagsE2EAndSoak(t *testing.T) {
+	t.Parallel()
+	makefile, err := os.ReadFile(filepath.Join(moduleRoot, "Makefile"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	command := regexp.MustCompile(`\$\(LONG_TEST\) -tags=e2e,soak -run '(.*)' (.*)`).FindStringSubmatch(string(makefile))
+	if command == nil {
+		t.Fatal("found no command for the soak's end-to-end tests in the Makefile")
+	}
+	pattern, packages := regexp.MustCompile(command[1]), strings.Fields(command[2])
+
+	needsBoth := regexp.MustCompile(`^//go:build (e2e && soak|soak && e2e)`)
+	testName := regexp.MustCompile(`(?m)^func (Test\w+)`)
+	for name, text := range readSources(t) {
+		if !needsBoth.MatchString(text) {
+			continue
+		}
+		for _, test := range testName.FindAllStringSubmatch(text, -1) {
+			if !pattern.MatchString(test[1]) || !slices.Contains(packages, "./"+path.Dir(name)) {
+				t.Errorf("no target runs %s of %s: add it to the soak in the Makefile", test[1], name)
+			}
 		}
 	}
 }
