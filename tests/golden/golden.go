@@ -2,12 +2,12 @@
 // round trip, yet breaks old data directories and rolling upgrades. So tests compare with bytes that were written
 // earlier.
 //
-// A package keeps them in testdata/golden_*.txt, one file for each release or feature level, one sample a line:
+// A package keeps them in testdata/golden_*.txt, one file for each change of the formats, one sample a line:
 //
 //	name: 01a35c09e2{"Field":1}
 //
 // What precedes the JSON is a binary envelope in hex; most formats have none. Lines that start with # are comments.
-// Never change a sample. To pin a new field, add the line that Check prints to the file of the level that adds it.
+// Never change a sample. To pin a new field, save the line that Check prints in a new file.
 package golden
 
 import (
@@ -77,7 +77,8 @@ func (f Format) check(t *testing.T, samples [][]byte) {
 	}
 
 	if len(samples) == 0 || len(unpinned) > 0 {
-		t.Errorf("no sample of %s has the fields %v; add this line to the golden file of the current level:\n%s: %s",
+		t.Errorf("no sample of %s has the fields %v; save this line in a new file testdata/golden_FEATURE.txt, "+
+			"below a # comment that gives the feature level, or says that none is needed:\n%s: %s",
 			f.Type, slices.Sorted(maps.Keys(unpinned)), f.Name, formatSample(f.encode(t, full)))
 	}
 }
