@@ -22,10 +22,10 @@
 #
 # Benchmark (go run ./tests/bench -h and tests/chaos/README.md list the flags)
 #   make bench           Measure clusters on this machine.
-#   make bench-clients   Compare our clients with those of etcd, NATS, PostgreSQL, Redis and the last release. [FLAGS]
+#   make bench-clients   Compare our clients with those of etcd, PostgreSQL, Redis and the last release. [FLAGS]
 #   make bench-size      Measure nodes with far more data than memory. Needs 55 GB in TMPDIR. [FLAGS]
 #   make bench-sessions  Run only the last part of bench-size: sessions on a simulated cloud disk. Needs 6 GB in TMPDIR. [SESSIONS]
-#   make bench-faults    Measure how one faulty machine affects applications, compared with etcd. [FLAGS]
+#   make bench-faults    Measure how one faulty machine affects applications. [FLAGS]
 #   make bench-worse     Find regressions since the last release in how clients behave under faults. [FLAGS]
 
 GO ?= go
@@ -270,9 +270,9 @@ SESSIONS ?= 20000000
 bench-sessions:
 	$(GO) -C partition/host test -tags=bench -vet=off -run '^TestSessionsOnColdDisk$$' -timeout 0 -sessions $(SESSIONS)
 
-# etcd is included if make bench-clients has installed it. Running go test in the package's directory streams its output.
+# Running go test in the package's directory streams its output.
 bench-faults: build
-	PATH="$(CURDIR)/bin:$$PATH" $(GO) -C tests/chaos test -tags=e2e,bench -vet=off -run '^TestBenchFaults$$' -timeout 0 $(FLAGS)
+	$(GO) -C tests/chaos test -tags=e2e,bench -vet=off -run '^TestBenchFaults$$' -timeout 0 $(FLAGS)
 
 bench-worse: build
 	$(GO) -C tests/chaos test -tags=e2e,bench -vet=off -run '^TestBenchWorse$$' -timeout 0 -length 18s $(FLAGS)
