@@ -11,6 +11,7 @@ import (
 	"crypto/sha256"
 	"embed"
 	"encoding/base64"
+	"io/fs"
 	"regexp"
 	"strings"
 )
@@ -23,18 +24,18 @@ var files embed.FS
 // Stored values are untrusted, but are served from the same origin as the console. To prevent cross-site scripting,
 // Policy allows only the inlined scripts, identified by their hashes, and forbids inserting strings into the page as
 // HTML.
-var Page, Policy = build()
+var Page, Policy = build(files)
 
 // fileReference matches the tags in index.html that refer to other files.
 var fileReference = regexp.MustCompile(`<script src="(\w+\.js)"></script>|<link rel="stylesheet" href="(\w+\.css)">`)
 
-func build() (page, policy string) {
+func build(files fs.FS) (page, policy string) {
 	read := func(name string) string {
-		text, err := files.ReadFile(name)
+		text, err := fs.ReadFile(files, name)
 		if err != nil {
 			panic(err) // index.html refers to a file that is not embedded
 		}
-		return string(text)
+		return strings.ReplaceAll(string(text), "\r\n", "\n") // a browser does the same before it checks a hash
 	}
 
 	var scripts, styles strings.Builder
