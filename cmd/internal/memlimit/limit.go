@@ -1,8 +1,6 @@
 package memlimit
 
 import (
-	"fmt"
-	"os"
 	"runtime/debug"
 	"sync"
 
@@ -18,11 +16,4 @@ var Process = sync.OnceValue(func() int64 {
 var ofCgroups = sync.OnceValue(cgroup.MemoryLimit)
 
 // Machine returns how many bytes of memory the machine has; 0 if that is not known.
-var Machine = sync.OnceValue(func() int64 {
-	info, _ := os.ReadFile("/proc/meminfo") // empty except on Linux
-	var kibibytes int64
-	if _, err := fmt.Sscanf(string(info), "MemTotal: %d kB", &kibibytes); err != nil {
-		return 0
-	}
-	return kibibytes << 10
-})
+var Machine = sync.OnceValue(machineBytes)

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"golang.org/x/sys/unix"
 )
 
 // Arena is a slab allocator for records, on memory mapped from the operating system. The zero Arena is ready to use.
@@ -215,6 +213,9 @@ func (c *chunk) full() bool { return c.freeList == 0 && c.highWater+c.slotSize >
 func (a *Arena) allocChunk(n int) (*chunk, error) {
 	if unused := a.unused[n]; len(unused) > 0 {
 		c := unused[len(unused)-1]
+		if err := reusePages(c.bytes); err != nil {
+			return nil, err
+		}
 		a.unused[n] = unused[:len(unused)-1]
 		if c.retained {
 			a.retainedBytes -= n
@@ -223,7 +224,7 @@ func (a *Arena) allocChunk(n int) (*chunk, error) {
 		return c, nil
 	}
 
-	b, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
+	b, err := mapPages(n)
 	if err != nil {
 		return nil, err
 	}
@@ -283,11 +284,12 @@ func (a *Arena) retire(c *chunk) {
 	a.unused[len(c.bytes)] = append(a.unused[len(c.bytes)], c)
 }
 
-// releaseMemory returns a chunk's memory to the operating system, but keeps the mapping.
+// releaseMemory returns a chunk's memory to the operating system, but keeps the mapping. The chunk must not be
+// read or written until allocChunk returns it again.
 func (a *Arena) releaseMemory(c *chunk) {
 	a.residentBytes.Add(-int64(c.residentBytes))
 	c.residentBytes = 0
-	if err := unix.Madvise(c.bytes, unix.MADV_DONTNEED); err != nil {
+	if err := releasePages(c.bytes); err != nil {
 		panic(fmt.Sprintf("give back %d bytes: %v", len(c.bytes), err)) // fails only if c.bytes is not a mapping
 	}
 }
