@@ -36,7 +36,7 @@ func UnknownCommand(parent *cobra.Command, name string) error {
 }
 
 // allKeysCommands lists the commands that need an extra flag to operate on all keys.
-var allKeysCommands = map[string]string{"del": "del --all", "get": "get -r ''"}
+var allKeysCommands = map[string]string{"del": "del --all", "get": "get -r " + shell.Quote("")}
 
 // flagsToKeep returns the user's --addr, --at and --dry-run flags, which a suggested command line must repeat. Without
 // them, the suggestion could go to another cluster, restore another point, or turn a dry run into a write.

@@ -37,7 +37,7 @@ var (
 )
 
 var errDrawnTable = errors.New("the table is formatted for display, as in Markdown or by psql, and its cells are padded: " +
-	"export it as CSV. If the dashes are data, add --separator '|'")
+	"export it as CSV. If the dashes are data, add --separator " + shell.Quote("|"))
 
 // header is a candidate for a CSV file's header row.
 type header struct {

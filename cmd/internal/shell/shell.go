@@ -5,6 +5,7 @@
 package shell
 
 import (
+	"runtime"
 	"strings"
 	"unicode"
 )
@@ -16,13 +17,33 @@ func isSpecial(r rune) bool {
 	return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-/:@+", r)
 }
 
-// Quote returns text as one word for sh, bash, zsh and fish.
+// Quote returns text as one word for sh, bash, zsh and fish, or on Windows for the shells there.
 func Quote(text string) string {
+	if runtime.GOOS == "windows" {
+		return quoteForWindows(text)
+	}
 	if IsPlain(text) {
 		return text
 	}
 	// Put backslashes outside the quotes, because fish treats a backslash as an escape even inside single quotes.
 	return "'" + strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`).Replace(text) + "'"
+}
+
+// unquotable stands for text that the user must quote. If it is pasted as it is, the shell rejects the command.
+const unquotable = "<the text, quoted for your shell>"
+
+// quoteForWindows returns text as one word for cmd.exe, PowerShell and Git Bash, because a program cannot tell which of
+// them started it. cmd.exe knows only double quotes, and the three share no escape character. So text that any of them
+// interprets inside double quotes cannot be quoted.
+func quoteForWindows(text string) string {
+	switch {
+	case IsPlain(text) && text[0] != '@' && text[0] != '-': // PowerShell expands @a, and splits -a.b
+		return text
+	case strings.ContainsAny(text, "\"“”„$`%!"), strings.ContainsFunc(text, unicode.IsControl),
+		strings.Contains(text, `\\`), strings.HasSuffix(text, `\`):
+		return unquotable
+	}
+	return `"` + text + `"`
 }
 
 // Operand is Quote for the last operand of a command. It puts "--" before text that would look like a flag.
