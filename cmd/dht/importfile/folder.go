@@ -31,6 +31,9 @@ func readFolder(root string, o *Options, emit func(Row) error) error {
 	}
 
 	var hidden []string
+	if root == filepath.VolumeName(root) {
+		root = filepath.Clean(root) // C: is the drive's current folder, like C:.\, but C:\ is the whole drive
+	}
 	root += string(filepath.Separator) // so that WalkDir follows a root that is a symbolic link
 	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		if path == root {
