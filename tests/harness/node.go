@@ -217,7 +217,7 @@ func (n *Node) Kill() { n.process.Kill() }
 // Freeze pauses the node with SIGSTOP until Thaw. Its connections stay open. Signals are asynchronous, so on Linux
 // Freeze waits until every thread has stopped: after it returns, the node serves no request and writes no file.
 func (n *Node) Freeze() error {
-	if err := n.signal(syscall.SIGSTOP); err != nil {
+	if err := n.signal(freezeSignal); err != nil {
 		return err
 	}
 	err := PollEvery(time.Millisecond, freezeTimeout, func() error {
@@ -233,7 +233,7 @@ func (n *Node) Freeze() error {
 }
 
 // Thaw resumes a frozen node.
-func (n *Node) Thaw() error { return n.signal(syscall.SIGCONT) }
+func (n *Node) Thaw() error { return n.signal(thawSignal) }
 
 // signal sends sig to the node's process. It returns nil if the process has already exited.
 func (n *Node) signal(sig syscall.Signal) error {
@@ -318,7 +318,7 @@ func (n *Node) Dump(dir string) error {
 		}
 	}
 
-	_ = n.process.signal(syscall.SIGCONT) // it may be frozen
+	_ = n.process.signal(thawSignal) // it may be frozen
 	if err := n.process.signal(syscall.SIGQUIT); err != nil {
 		return err
 	}

@@ -1,9 +1,13 @@
+//go:build unix
+
 package harness
 
 import (
 	"syscall"
 	"time"
 )
+
+const freezeSignal, thawSignal = syscall.SIGSTOP, syscall.SIGCONT
 
 // CPUTime returns the CPU time that this process has used. Unlike elapsed time, it is meaningful on a busy machine.
 func CPUTime() time.Duration {
