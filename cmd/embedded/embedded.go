@@ -1,12 +1,10 @@
-//go:build unix
-
 // Package embedded runs a node inside a Go program. It is the same node that dht serve runs, and both kinds can share a
 // cluster. Connect to Node.Addr with package pipelinedht/httpapi/client. For tests, see package embeddedtest.
 //
 // An embedded node does not handle signals, exit the process, or change garbage collector settings or resource limits.
 // It has its own HTTP server and metrics, so any number of nodes can run in one process.
 //
-// The package requires Unix. See docs/guides/embedding.md.
+// See docs/guides/embedding.md.
 package embedded
 
 import (
@@ -37,7 +35,7 @@ type Config struct {
 	// required if Listen is a wildcard address, such as ":9876".
 	Advertise string
 	// DataDir is the data directory, which is created if needed (--data-dir). Without one, the data is in memory, and
-	// lost at Close.
+	// lost at Close. On Windows, DataDir must be empty.
 	DataDir string
 	// Join lists nodes of the cluster to join, as host:port (--join). If it is empty, a new node starts its own
 	// cluster.

@@ -1,3 +1,3 @@
 // Package serve is dht serve. It turns flags into the configuration of a node, and sets up its process: the log,
-// signals and systemd. A node needs Unix, so elsewhere only serve_other.go is built.
+// signals and systemd.
 package serve

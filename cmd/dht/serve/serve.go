@@ -1,5 +1,3 @@
-//go:build unix
-
 package serve
 
 import (
@@ -77,9 +75,11 @@ func serve(ctx context.Context, p *cli.Program, cfg node.Config, shutdownTimeout
 		return markUsageError(err)
 	}
 
-	where := "in memory: all data is lost when it stops (--data-dir keeps it)"
+	where := "in memory: all data is lost when it stops"
 	if cfg.DataDir != "" {
 		where = "data in " + cfg.DataDir
+	} else if node.HasDiskSupport {
+		where += " (--data-dir keeps it)"
 	}
 	scheme := "http"
 	if cfg.TLSCert != "" {

@@ -1,5 +1,3 @@
-//go:build unix
-
 // Package embeddedtest runs a cluster inside a test's process.
 package embeddedtest
 
