@@ -89,8 +89,8 @@ func TestKeyThatStaysLockedHidesNoOtherConflict(t *testing.T) {
 				req.Lines = append(req.Lines, createLine(key))
 			}
 			defer w.lock(n1, putLine("b", "locked"))()
-			defer w.lock(n1, putLine("c", "locked"))()
-			release := w.lock(n1, putLine("d", "locked"))
+			defer w.lock(n1, putLine("d", "locked"))()
+			release := w.lock(n1, putLine("c", "locked")) // in either order, its Check follows one that times out
 
 			var releasing sync.WaitGroup
 			releasing.Go(func() {
@@ -102,7 +102,7 @@ func TestKeyThatStaysLockedHidesNoOtherConflict(t *testing.T) {
 			took := time.Since(start)
 			releasing.Wait()
 
-			if want := []string{"a", "d", "e"}; !slices.Equal(got, want) {
+			if want := []string{"a", "c", "e"}; !slices.Equal(got, want) {
 				t.Errorf("through node %d: got conflicts on %q, want %q", coordinator, got, want)
 			}
 			limit := txn.CheckTimeout
@@ -148,4 +148,59 @@ func TestFloodOfRejectionsLeavesNothingAtLockedKeyAndDelaysNoOtherKey(t *testing
 		}
 		flood.Wait()
 	})
+}
+
+// observedSession records what a coordinator asks of its router.
+type observedSession struct {
+	txn.Cluster
+	mayFail []bool // by ascending key
+	checks  []*txn.Step
+}
+
+func (s *observedSession) Admit(keys [][]byte, mayMove bool, mayFail func(int) bool) (int, func(bool), error) {
+	for rank := range keys {
+		s.mayFail = append(s.mayFail, mayFail(rank))
+	}
+	return s.Cluster.Admit(keys, mayMove, mayFail)
+}
+
+func (s *observedSession) Send(steps ...*txn.Step) {
+	if steps[0].Kind == txn.Check {
+		s.checks = append(s.checks, steps...)
+	}
+	s.Cluster.Send(steps...)
+}
+
+// observe runs a transaction in a new world, in which only hotKey exists.
+func observe(t *testing.T, lines ...txn.Line) (observed observedSession) {
+	synctest.Test(t, func(t *testing.T) {
+		w := contendedWorld(t)
+		defer w.close()
+		session, err := w.node(n2).NewSession(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		observed.Cluster = session
+		if _, err := txn.Execute(&observed, &txn.Request{Lines: lines}); err != nil {
+			t.Fatal(err)
+		}
+	})
+	return observed
+}
+
+// The attempt still holds z when it fails at the stock. A waiting step that claims to hold locks makes the key's holder yield.
+func TestCheckClaimsNoLocks(t *testing.T) {
+	checks := observe(t, createLine("order"), takeLine("stock"), creditLine("z")).checks
+	if len(checks) != 1 || checks[0].HoldsLocks {
+		t.Errorf("got %d Checks, want one, without HoldsLocks", len(checks))
+	}
+}
+
+func TestChoiceOfAnchorKnowsWhichOperationsMayFail(t *testing.T) {
+	capped := creditLine("d")
+	capped.Op.Add.Max = new(int64(5))
+	got := observe(t, takeLine("b"), capped, creditLine("e"), createLine("a"), creditLine("c")).mayFail
+	if want := []bool{true, true, false, true, false}; !slices.Equal(got, want) {
+		t.Errorf("got %v for the keys a to e, want %v", got, want)
+	}
 }
