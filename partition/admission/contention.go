@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
@@ -18,8 +19,9 @@ type Contention struct {
 
 // keyUse counts the transactions that use a key.
 type keyUse struct {
-	hash  uint64
-	users int
+	hash      uint64
+	users     int
+	isFailing bool // the key's operation failed in the last transaction that returned results
 
 	// The remaining fields describe only the users that have called AwaitTurn, and lock the key.
 	queued  []*turn // oldest first
@@ -31,7 +33,8 @@ type keyUse struct {
 type Contender struct {
 	contention *Contention
 	keys       []*keyUse // in the keys' order
-	turn       *turn     // nil until AwaitTurn
+	hotKey     int
+	turn       *turn // nil until AwaitTurn
 }
 
 // Join registers a transaction, which must call Leave exactly once. Its keys must be in ascending order.
@@ -54,45 +57,61 @@ func (c *Contention) Join(keys [][]byte) *Contender {
 			use = &keyUse{hash: hash}
 			c.keys[hash] = use
 		}
-		use.users++
 		t.keys[i] = use
+	}
+
+	t.hotKey = hotKey(t.keys)
+	for _, use := range t.keys {
+		use.users++
 	}
 	return t
 }
 
-// riskyMoveFactor is how many times the other keys' users a key needs to be hot, if an attempt that is decided there may
-// well be wasted. TestMovedAnchorsKeepTheirGainsAndLossesAcrossShapesOfContention in package host shows its effects.
-const riskyMoveFactor = 3
+// These are how many times the other keys' users a key needs to be hot, if a bare majority is not enough (see hotKey).
+// TestMovedAnchorsKeepTheirGainsAndLossesAcrossShapesOfContention in package host shows their effects.
+const (
+	marginIfFailing   = 4
+	marginIfContended = 3
+)
 
-// HotKey returns the index of the key that the transaction should not lock. That is 0, the lowest key, unless the other
-// transactions use another key more than all the rest together. Deciding at such a key (see package txn) is pointless
-// unless it removes the transaction's one bottleneck.
+// hotKey returns the index of the key that has more users than all other keys together, or 0 if there is none. Deciding
+// at another key than the lowest costs a copy of the receipt and may cost the attempt (see package txn), so it is
+// pointless unless it removes the transaction's bottleneck.
 //
-// A bare majority is not enough if the attempt may lock the rest in vain. That happens if the operation on the hot key
-// fails, which mayFail reports as possible, or if two of the rest are contended too, so that attempts yield to each other.
-func (t *Contender) HotKey(mayFail func(index int) bool) int {
-	t.contention.mu.Lock()
-	defer t.contention.mu.Unlock()
-
+// A bare majority is not enough if the attempt is likely to lock its other keys in vain. That happens if the hot key's
+// operation fails, as in a sold-out shop, or if two other keys are contended too, so that attempts yield to each other.
+func hotKey(keys []*keyUse) int {
 	all, contendedKeys := 0, 0
-	for _, use := range t.keys {
-		all += use.users - 1
-		if use.users > 1 {
-			contendedKeys++
-		}
+	for _, use := range keys {
+		all += use.users
+		contendedKeys += min(use.users, 1)
 	}
 
-	for i, use := range t.keys {
-		users, factor := use.users-1, 1
-		if contendedKeys > 2 || mayFail(i) {
-			factor = riskyMoveFactor
+	isHot := func(use *keyUse) bool {
+		others := all - use.users
+		if use.isFailing {
+			others *= marginIfFailing
+		} else if contendedKeys > 2 {
+			others *= marginIfContended
 		}
-		if users > factor*(all-users) {
-			return i
-		}
+		return use.users > others
 	}
-	return 0
+	return max(slices.IndexFunc(keys, isHot), 0)
 }
+
+// NoteResult records whether a transaction's operation on a key has failed, for as long as other transactions use the key.
+func (c *Contention) NoteResult(key []byte, failed bool) {
+	hash := xxhash.Sum64(key)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if use := c.keys[hash]; use != nil {
+		use.isFailing = failed
+	}
+}
+
+// HotKey returns the index of the key that the transaction should not lock, judging by the other transactions at Join. It
+// is 0, the lowest key, unless another key is more contended than all the rest.
+func (t *Contender) HotKey() int { return t.hotKey }
 
 // Leave ends the transaction's use of its keys. wasWasteful reports that it failed, or spent much work on conflicts.
 func (t *Contender) Leave(wasWasteful bool) {

@@ -26,21 +26,27 @@ func TestHotKeyHasMoreUsersThanAllOtherKeysTogether(t *testing.T) {
 		for _, keys := range c.others {
 			contention.Join(bytes.Fields([]byte(keys)))
 		}
-		if got := contention.Join(bytes.Fields([]byte("a b c"))).HotKey(func(int) bool { return false }); got != c.want {
+		if got := contention.Join(bytes.Fields([]byte("a b c"))).HotKey(); got != c.want {
 			t.Errorf("%s: got key %d, want %d", c.name, got, c.want)
 		}
 	}
 }
 
-func TestKeyWhoseOperationMayFailNeedsWideMarginToBeHot(t *testing.T) {
-	for hotUsers, want := range map[int]int{3: 0, 4: 1} {
+func TestKeyNeedsWideMarginToBeHotWhileItsOperationFails(t *testing.T) {
+	for _, c := range []struct {
+		results        []bool // whether the operation on b has failed, oldest first
+		hotUsers, want int
+	}{{[]bool{true}, 4, 0}, {[]bool{true}, 5, 1}, {[]bool{true, false}, 2, 1}} {
 		var contention Contention
 		contention.Join(bytes.Fields([]byte("a")))
-		for range hotUsers {
+		for range c.hotUsers {
 			contention.Join(bytes.Fields([]byte("b")))
 		}
-		if got := contention.Join(bytes.Fields([]byte("a b"))).HotKey(func(i int) bool { return i == 1 }); got != want {
-			t.Errorf("with %d users against 1: got key %d, want %d", hotUsers, got, want)
+		for _, failed := range c.results {
+			contention.NoteResult([]byte("b"), failed)
+		}
+		if got := contention.Join(bytes.Fields([]byte("a b"))).HotKey(); got != c.want {
+			t.Errorf("with %d users against 1, after the failures %v: got key %d, want %d", c.hotUsers, c.results, got, c.want)
 		}
 	}
 }

@@ -150,57 +150,29 @@ func TestFloodOfRejectionsLeavesNothingAtLockedKeyAndDelaysNoOtherKey(t *testing
 	})
 }
 
-// observedSession records what a coordinator asks of its router.
-type observedSession struct {
+// checkRecorder records the Checks that a coordinator sends.
+type checkRecorder struct {
 	txn.Cluster
-	mayFail []bool // by ascending key
-	checks  []*txn.Step
+	checks []*txn.Step
 }
 
-func (s *observedSession) Admit(keys [][]byte, mayMove bool, mayFail func(int) bool) (int, func(bool), error) {
-	for rank := range keys {
-		s.mayFail = append(s.mayFail, mayFail(rank))
-	}
-	return s.Cluster.Admit(keys, mayMove, mayFail)
-}
-
-func (s *observedSession) Send(steps ...*txn.Step) {
+func (r *checkRecorder) Send(steps ...*txn.Step) {
 	if steps[0].Kind == txn.Check {
-		s.checks = append(s.checks, steps...)
+		r.checks = append(r.checks, steps...)
 	}
-	s.Cluster.Send(steps...)
-}
-
-// observe runs a transaction in a new world, in which only hotKey exists.
-func observe(t *testing.T, lines ...txn.Line) (observed observedSession) {
-	synctest.Test(t, func(t *testing.T) {
-		w := contendedWorld(t)
-		defer w.close()
-		session, err := w.node(n2).NewSession(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		observed.Cluster = session
-		if _, err := txn.Execute(&observed, &txn.Request{Lines: lines}); err != nil {
-			t.Fatal(err)
-		}
-	})
-	return observed
+	r.Cluster.Send(steps...)
 }
 
 // The attempt still holds z when it fails at the stock. A waiting step that claims to hold locks makes the key's holder yield.
 func TestCheckClaimsNoLocks(t *testing.T) {
-	checks := observe(t, createLine("order"), takeLine("stock"), creditLine("z")).checks
-	if len(checks) != 1 || checks[0].HoldsLocks {
-		t.Errorf("got %d Checks, want one, without HoldsLocks", len(checks))
-	}
-}
+	synctest.Test(t, func(t *testing.T) {
+		w := contendedWorld(t)
+		defer w.close()
+		recorder := &checkRecorder{Cluster: w.session(n2)}
 
-func TestChoiceOfAnchorKnowsWhichOperationsMayFail(t *testing.T) {
-	capped := creditLine("d")
-	capped.Op.Add.Max = new(int64(5))
-	got := observe(t, takeLine("b"), capped, creditLine("e"), createLine("a"), creditLine("c")).mayFail
-	if want := []bool{true, true, false, true, false}; !slices.Equal(got, want) {
-		t.Errorf("got %v for the keys a to e, want %v", got, want)
-	}
+		_, err := txn.Execute(recorder, &txn.Request{Lines: []txn.Line{createLine("order"), takeLine("stock"), creditLine("z")}})
+		if err != nil || len(recorder.checks) != 1 || recorder.checks[0].HoldsLocks {
+			t.Errorf("got %d Checks and the error %v, want one Check without HoldsLocks", len(recorder.checks), err)
+		}
+	})
 }

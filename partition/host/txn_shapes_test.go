@@ -63,9 +63,14 @@ var contentionShapes = []contentionShape{
 		return append(creditSome(r, "accounts/", 4, 100), creditLine("fee"))
 	}, 1.5, 0.9},
 	{"three of 10 accounts", 64, 300, func(r *rand.Rand) []txn.Line { return creditSome(r, "accounts/", 3, 10) }, 0.7, 3},
+	{"in stock, with two revenue keys", 64, 128, func(r *rand.Rand) []txn.Line {
+		sale := creditLine("stock")
+		sale.Op.Add.Min = new(int64)
+		return append(creditSome(r, "revenue/", 1, 2), sale)
+	}, 1.4, 0.9},
 	{"sold out, with two revenue keys", 64, 400, func(r *rand.Rand) []txn.Line {
 		return append(creditSome(r, "revenue/", 1, 2), takeLine("stock"))
-	}, 0.06, 35},
+	}, 0.06, 45},
 }
 
 // run returns the calls per second and the duration of the slowest call, in simulated time.

@@ -37,7 +37,7 @@ func startMovingRouter() (r *Router, stop func()) {
 func admitLetters(t *testing.T, r *Router, letters string) (anchorRank int) {
 	s, err := r.NewSession(t.Context())
 	if err == nil {
-		anchorRank, _, err = s.Admit(bytes.Split([]byte(letters), nil), true, func(int) bool { return false })
+		anchorRank, _, err = s.Admit(bytes.Split([]byte(letters), nil), true)
 	}
 	if err != nil {
 		t.Error(err)
