@@ -23,6 +23,7 @@ type bench struct {
 	core  string             // the only core on which new processes run; empty for all cores
 
 	clientRoundTrip time.Duration // latency between clients and this scope's nodes, but not among the nodes; 0 adds none
+	siteRoundTrip   time.Duration // latency among this scope's servers, whose clients are beside the first; 0 for a single site
 }
 
 // runPart runs one part and prints how long it took.

@@ -1,15 +1,18 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"pipelinedht/tests/harness"
 )
 
-// startEtcd starts three members, and waits until they have a leader.
+// startEtcd starts three members, and returns them with the leader first.
 func (b *bench) startEtcd() []server {
 	b.Helper()
 	var members []string
@@ -27,22 +30,27 @@ func (b *bench) startEtcd() []server {
 			"--listen-client-urls", "http://"+address, "--advertise-client-urls", "http://"+address,
 			"--listen-peer-urls", fmt.Sprint("http://127.0.0.1:", ports[2*i+1]), "--initial-advertise-peer-urls", peerURL,
 			"--initial-cluster", strings.Join(members, ","), "--log-level", "warn")
-		etcd = append(etcd, server{address: b.remote(address), pid: p.PID()})
+		etcd = append(etcd, server{address: b.remote(address), local: address, pid: p.PID()})
 	}
 
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	for _, s := range etcd {
-		harness.Await(b, time.Minute, "etcd has a leader", func() error {
-			resp, err := client.Get("http://" + s.address + "/health")
-			if err != nil {
-				return err
-			}
-			defer resp.Body.Close()
-			if resp.StatusCode != http.StatusOK {
-				return fmt.Errorf("%s", resp.Status)
-			}
-			return nil
-		})
-	}
+	harness.Await(b, time.Minute, "etcd has a leader", func() error {
+		leader := slices.IndexFunc(etcd, isEtcdLeader)
+		if leader < 0 {
+			return errors.New("no member reports that it is the leader")
+		}
+		etcd[0], etcd[leader] = etcd[leader], etcd[0]
+		return nil
+	})
 	return etcd
+}
+
+func isEtcdLeader(member server) bool {
+	resp, err := http.Get("http://" + member.local + "/metrics")
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+
+	metrics, err := io.ReadAll(resp.Body)
+	return err == nil && strings.Contains(string(metrics), "\netcd_server_is_leader 1\n")
 }

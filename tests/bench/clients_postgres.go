@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"pipelinedht/tests/bench/app"
 	"pipelinedht/tests/harness"
 )
 
@@ -16,10 +17,19 @@ import (
 // commits share an fsync.
 var postgresPools = []int{16, 64}
 
+// postgresPoolsFor returns the pool sizes for a load. A transfer holds its connection until the standbys respond, so
+// with distant standbys each caller needs a connection.
+func (b *bench) postgresPoolsFor(load app.Load) []int {
+	if b.siteRoundTrip > 0 && load.Op.IsOnAccounts() {
+		return []int{load.Callers}
+	}
+	return postgresPools
+}
+
 const postgresConfig = `
 listen_addresses = '127.0.0.1'
 unix_socket_directories = ''
-max_connections = 200
+max_connections = 1000
 
 # A commit returns when the primary and both standbys have synced it.
 synchronous_commit = on
@@ -98,7 +108,7 @@ func (b *bench) startPostgresIn(dir string) server {
 
 	probe := b.postgresCommand("pg_isready", "--host", "127.0.0.1", "--port", port, "--username", "bench", "--dbname", "postgres")
 	harness.Await(b, time.Minute, "PostgreSQL is ready", func() error { return exec.Command(probe[0], probe[1:]...).Run() })
-	return server{address: b.remote("127.0.0.1:" + port), pid: p.PID(), forks: true}
+	return server{address: b.remote("127.0.0.1:" + port), local: "127.0.0.1:" + port, pid: p.PID(), forks: true}
 }
 
 func (b *bench) runPostgresTool(name string, args ...string) string {

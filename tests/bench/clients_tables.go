@@ -24,12 +24,12 @@ func (b *bench) compareClients(over link, loads []app.Load, others ...string) {
 	}
 
 	b.scope(string(over), func(b *bench) {
-		if over == cloudLink || over == cloudTLSLink {
-			b.cloud = faultinject.NewCloud(b, os.TempDir(), cloudRoundTrip, cloudFsync)
+		if over != plainLink && over != tlsLink {
+			b.cloud = faultinject.NewCloud(b, os.TempDir(), cmp.Or(b.siteRoundTrip, cloudRoundTrip), cloudFsync)
 		}
 
 		stores := []*store{b.startStore(ourStore, over)}
-		heading := fmt.Sprintf("%-44s%9s", "Summary: our rate, and divided by theirs", "ops/s")
+		heading := fmt.Sprintf("%-48s%9s", "Summary: our rate, and divided by theirs", "ops/s")
 		for _, name := range others {
 			stores = append(stores, b.startStore(name, over))
 			heading += fmt.Sprintf("%12s", name)
@@ -61,7 +61,7 @@ func (b *bench) compareStores(title string, load app.Load, stores []*store) stri
 	}
 
 	ours := byStore[0][0]
-	line := fmt.Sprintf("%-44s%9.0f", title, ours.median(rate))
+	line := fmt.Sprintf("%-48s%9.0f", title, ours.median(rate))
 	for _, theirs := range byStore[1:] {
 		best := slices.MaxFunc(theirs, func(x, y *row) int { return cmp.Compare(x.median(rate), y.median(rate)) })
 		line += fmt.Sprintf("%12.2f", ours.ratio(rate, best))
@@ -72,7 +72,7 @@ func (b *bench) compareStores(title string, load app.Load, stores []*store) stri
 // storeRows returns the rows that a store has in the table of a load.
 func (b *bench) storeRows(s *store, load app.Load) (rows []*row) {
 	if s.Store == postgresStore {
-		for _, size := range postgresPools {
+		for _, size := range b.postgresPoolsFor(load) {
 			size = min(size, load.Callers)
 			rows = append(rows, b.appRow(fmt.Sprintf("%s, pool of %d", s.Store, size), s.withPool(size), load))
 			if size == load.Callers {
@@ -125,9 +125,9 @@ func (b *bench) reportClients(title string, rows ...*row) {
 
 	first := rows[0]
 	totalCPU := func(s sample) float64 { return cpuPerOp(s) + clientCPUPerOp(s) }
-	b.printf("\n%-44s%9s%9s%9s%17s%8s  %s / this row\n", title, "ops/s", "p50 ms", "p99 ms", "CPU us: servers", "client", first.name)
+	b.printf("\n%-48s%9s%9s%9s%17s%8s  %s / this row\n", title, "ops/s", "p50 ms", "p99 ms", "CPU us: servers", "client", first.name)
 	for _, r := range rows {
-		b.printf("%-44s%9.0f%9.2f%9.2f%17.1f%8.1f", r.name, r.median(rate), r.median(latency(0.50)), r.median(latency(0.99)),
+		b.printf("%-48s%9.0f%9.2f%9.2f%17.1f%8.1f", r.name, r.median(rate), r.median(latency(0.50)), r.median(latency(0.99)),
 			r.median(cpuPerOp), r.median(clientCPUPerOp))
 		if r != first {
 			b.printf("  rate %.2f, p50 %.2f, CPU %.2f", first.ratio(rate, r), first.ratio(latency(0.50), r), first.ratio(totalCPU, r))

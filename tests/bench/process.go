@@ -15,6 +15,7 @@ import (
 // server is a process whose CPU time and memory are measured.
 type server struct {
 	address string // host:port
+	local   string // in a cloud, the address that bypasses the proxy
 	pid     int
 	forks   bool // whether to include the CPU time of child processes
 }

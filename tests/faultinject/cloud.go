@@ -22,6 +22,7 @@ func NewCloud(t harness.T, dir string, roundTrip, fsync time.Duration) *Cloud {
 	// Intercept only syncs. Intercepting pread and pwrite would penalize only the programs that use those calls.
 	c := &Cloud{t: t, roundTrip: roundTrip, net: NewNetwork(), disk: newDiskFor(t, dir, DiskSync)}
 	c.net.Opaque = true
+	c.net.window = 1024 // with a long round trip, a full window would add to the delay
 	t.Cleanup(c.net.Close)
 	c.disk.Set(SyncDelay(fsync))
 	return c

@@ -61,6 +61,7 @@ type Network struct {
 	// Opaque must be set before use if the proxies cannot read the Dht-Hello header, as with TLS. They then identify
 	// the caller by asking the kernel which process owns the socket, and cannot tell Raft connections from others.
 	Opaque bool
+	window int // chunks in flight per connection and direction; beyond that, the sender sees backpressure
 
 	mu      sync.Mutex // guards the following
 	rules   map[Route]Rule
@@ -75,7 +76,8 @@ type Network struct {
 // NewNetwork returns a Network with no proxies or rules. The caller must close it.
 func NewNetwork() *Network {
 	return &Network{
-		rules: make(map[Route]Rule), changed: make(chan struct{}),
+		window: 64,
+		rules:  make(map[Route]Rule), changed: make(chan struct{}),
 		names: make(map[string]string), links: make(map[*link]struct{}),
 	}
 }

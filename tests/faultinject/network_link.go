@@ -37,9 +37,8 @@ func (l *link) close() {
 
 // forward copies both directions until both are closed. head is what has been read from the caller already.
 func (l *link) forward(head []byte) {
-	const maxInflight = 64 // chunks per direction; beyond that, the sender sees backpressure
 	var wg sync.WaitGroup
-	outbound, inbound := make(chan chunk, maxInflight), make(chan chunk, maxInflight)
+	outbound, inbound := make(chan chunk, l.network.window), make(chan chunk, l.network.window)
 	outbound <- chunk{head, time.Now()}
 	wg.Go(func() { l.receive(l.in, outbound) })
 	wg.Go(func() { l.receive(l.out, inbound) })

@@ -30,6 +30,7 @@ const (
 	maxAmount      = 100           // largest transfer
 	maxTickets     = 4             // largest order
 	auditBatch     = 100           // etcd takes at most 128 keys in a request
+	auditCallers   = 16            // a single caller would take many seconds to audit distant servers
 )
 
 // The keys of Shop and CheckedPut. Each shared key sorts after the new keys, so key order alone would lock it.
@@ -145,22 +146,24 @@ func (b *bookkeeper) note(account string, amount int64) {
 
 // Audit returns an error unless the store has exactly these balances.
 func (a *App) Audit(want Ledger, _ *struct{}) error {
-	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
-	defer cancel()
+	batches := slices.Collect(slices.Chunk(slices.Sorted(maps.Keys(want)), auditBatch))
+	readEach := Load{Op: Warm, Keys: len(batches), Callers: auditCallers}
+	_, err := readEach.Loop(func(ctx context.Context, n int) error { return a.auditAccounts(ctx, batches[n], want) })
+	return err
+}
 
-	for accounts := range slices.Chunk(slices.Sorted(maps.Keys(want)), auditBatch) {
-		balances, err := a.client.(AccountClient).Balances(ctx, accounts)
-		if err != nil {
-			return err
-		}
-		if len(balances) != len(accounts) {
-			return fmt.Errorf("%s has only %d of the %d accounts from %s on", a.cluster.Store, len(balances), len(accounts), accounts[0])
-		}
+func (a *App) auditAccounts(ctx context.Context, accounts []string, want Ledger) error {
+	balances, err := a.client.(AccountClient).Balances(ctx, accounts)
+	if err != nil {
+		return err
+	}
+	if len(balances) != len(accounts) {
+		return fmt.Errorf("%s has only %d of the %d accounts from %s on", a.cluster.Store, len(balances), len(accounts), accounts[0])
+	}
 
-		for i, account := range accounts {
-			if balances[i] != want[account] {
-				return fmt.Errorf("%s has %d in %s, but has acknowledged %d", a.cluster.Store, balances[i], account, want[account])
-			}
+	for i, account := range accounts {
+		if balances[i] != want[account] {
+			return fmt.Errorf("%s has %d in %s, but has acknowledged %d", a.cluster.Store, balances[i], account, want[account])
 		}
 	}
 	return nil

@@ -36,6 +36,10 @@ func (c etcdClient) Scan(ctx context.Context, after, before string, limit int) (
 	return c.getRange(ctx, after+"\x00", etcd.WithRange(before), etcd.WithLimit(int64(limit)))
 }
 
+func (c etcdClient) Latest(ctx context.Context, prefix string, limit int) ([][]byte, error) {
+	return c.getRange(ctx, prefix, etcd.WithPrefix(), etcd.WithSort(etcd.SortByKey, etcd.SortDescend), etcd.WithLimit(int64(limit)))
+}
+
 func (c etcdClient) getRange(ctx context.Context, key string, options ...etcd.OpOption) (values [][]byte, _ error) {
 	resp, err := c.client.Get(ctx, key, options...)
 	if err != nil {

@@ -50,6 +50,11 @@ func (c postgresClient) Scan(ctx context.Context, after, _ string, limit int) ([
 	return queryValues[[]byte](ctx, c, `SELECT key, value FROM documents WHERE key > $1 ORDER BY key LIMIT $2`, after, limit)
 }
 
+func (c postgresClient) Latest(ctx context.Context, prefix string, limit int) ([][]byte, error) {
+	const latest = `SELECT key, value FROM documents WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3`
+	return queryValues[[]byte](ctx, c, latest, prefix, prefix+"~", limit) // only digits follow the prefix
+}
+
 func (c postgresClient) Add(ctx context.Context, account string, amount int64) error {
 	const add = `INSERT INTO accounts VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET balance = accounts.balance + $2`
 	_, err := c.pool.Exec(ctx, add, account, amount)
