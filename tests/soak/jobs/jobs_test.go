@@ -45,8 +45,8 @@ func TestSelectsExactlyTheTestsThatSoakTagsAffect(t *testing.T) {
 		},
 		"variable": {"a_test.go": withSoak + `var size, limit = 1, soak.Size(1, 2); func TestX() { _ = limit }`},
 		"constant": {"a_test.go": withSoak + `const (first = soak.Enabled; second); func TestX() { _ = second }`},
-		"method behind an interface": {"a_test.go": withSoak + `type T[E any] struct{}; func (*T[E]) Run() { soak.Seed() }
-			func newRunner() Runner { return &T[int]{} }; func TestX() { newRunner().Run() }`},
+		"method behind an interface": {"a_test.go": withSoak + `type T[E any] struct{}; func (*T[E]) String() { soak.Seed() }
+			func newValue() any { return &T[int]{} }; func TestX() { fmt.Print(newValue()) }`},
 		"external test package": {
 			"export_test.go": withSoak + `var Size = soak.Size(1, 2)`,
 			"a_test.go":      `package p_test; import "pipelinedht/p"; func TestX() { _ = p.Size }`,
