@@ -14,19 +14,29 @@ var quotableOnWindows = []string{
 
 func TestQuoteForWindowsUsesDoubleQuotes(t *testing.T) {
 	for _, text := range quotableOnWindows {
-		if got, want := quoteForWindows(text), `"`+text+`"`; got != want {
+		if got, want := quoteForWindows(text, true), `"`+text+`"`; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	if got := quoteForWindows("users/é@7"); got != "users/é@7" {
+	if got := quoteForWindows("users/é@7", true); got != "users/é@7" {
 		t.Errorf("got %s, want users/é@7 without quotes", got)
 	}
 }
 
 func TestQuoteForWindowsOmitsTextThatAShellWouldInterpret(t *testing.T) {
 	for _, text := range []string{`a"&b`, "a“b", "a”b", "a„b", "$(a)", "`a`", "%PATH%", "!a!", "a\nb", `a\\b`, `a\`} {
-		if got := quoteForWindows(text); got != unquotable {
+		if got := quoteForWindows(text, true); got != unquotable {
 			t.Errorf("%q: got %s, want %s", text, got, unquotable)
+		}
+	}
+}
+
+func TestQuoteForWindowsFallsBackToSingleQuotesOutsideCmd(t *testing.T) {
+	for text, want := range map[string]string{
+		"$(a)": "'$(a)'", "100%": "'100%'", `\\host\share`: `'\\host\share'`, "a&b": `"a&b"`, "$it's": unquotable, "$it’s": unquotable,
+	} {
+		if got := quoteForWindows(text, false); got != want {
+			t.Errorf("%q: got %s, want %s", text, got, want)
 		}
 	}
 }

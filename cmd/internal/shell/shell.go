@@ -5,6 +5,7 @@
 package shell
 
 import (
+	"os"
 	"runtime"
 	"strings"
 	"unicode"
@@ -20,7 +21,11 @@ func isSpecial(r rune) bool {
 // Quote returns text as one word for sh, bash, zsh and fish, or on Windows for the shells there.
 func Quote(text string) string {
 	if runtime.GOOS == "windows" {
-		return quoteForWindows(text)
+		// cmd.exe sets PROMPT, and Git Bash sets MSYSTEM. A shell that either has started inherits the variable.
+		mayBeCmd := os.Getenv("PROMPT") != ""
+		if mayBeCmd || os.Getenv("MSYSTEM") == "" {
+			return quoteForWindows(text, mayBeCmd)
+		}
 	}
 	if IsPlain(text) {
 		return text
@@ -32,18 +37,20 @@ func Quote(text string) string {
 // unquotable stands for text that the user must quote. If it is pasted as it is, the shell rejects the command.
 const unquotable = "<the text, quoted for your shell>"
 
-// quoteForWindows returns text as one word for cmd.exe, PowerShell and Git Bash, because a program cannot tell which of
-// them started it. cmd.exe knows only double quotes, and the three share no escape character. So text that any of them
-// interprets inside double quotes cannot be quoted.
-func quoteForWindows(text string) string {
+// quoteForWindows returns text as one word for PowerShell and Git Bash, and for cmd.exe too if mayBeCmd is set. They
+// share no escape character, and cmd.exe knows only double quotes, so some text cannot be quoted.
+func quoteForWindows(text string, mayBeCmd bool) string {
 	switch {
 	case IsPlain(text) && text[0] != '@' && text[0] != '-': // PowerShell expands @a, and splits -a.b
 		return text
-	case strings.ContainsAny(text, "\"“”„$`%!"), strings.ContainsFunc(text, unicode.IsControl),
-		strings.Contains(text, `\\`), strings.HasSuffix(text, `\`):
-		return unquotable
+	case strings.Contains(text, `"`), strings.ContainsFunc(text, unicode.IsControl), strings.HasSuffix(text, `\`):
+		return unquotable // PowerShell does not pass these on intact
+	case !strings.ContainsAny(text, "“”„$`%!") && !strings.Contains(text, `\\`):
+		return `"` + text + `"`
+	case !mayBeCmd && !strings.ContainsAny(text, "'‘’‚‛"):
+		return "'" + text + "'"
 	}
-	return `"` + text + `"`
+	return unquotable
 }
 
 // Operand is Quote for the last operand of a command. It puts "--" before text that would look like a flag.
