@@ -8,7 +8,7 @@
 #
 # Test
 #   make lint            Run gofmt, vet, staticcheck, go mod tidy and apidiff, and compile for macOS and Windows.
-#                        Type-check the tests for macOS.
+#                        Vet all packages for macOS, and those with Windows files for Windows.
 #                        Also run mypy, flake8, tsc, oxlint and shellcheck if they are installed.
 #   make test            Run the tests that every change must pass, with fixed seeds.
 #   make e2e             Run the end-to-end tests, which use real processes and third-party programs. [E2E=./tests/e2e/cli]
@@ -130,6 +130,7 @@ lint:
 	GOOS=darwin $(GO) build -o /dev/null ./cmd/dht
 	GOOS=darwin $(GO) vet ./...
 	GOOS=windows $(GO) build -o /dev/null ./cmd/dht
+	GOOS=windows $(GO) vet $(addprefix ./,$(sort $(dir $(shell git ls-files '*_windows.go' '*_windows_test.go'))))
 	$(GO) mod tidy -diff
 	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(STATICCHECK) . && $(GO) test .
 	cd tests/bench/app/peers && $(GO) mod tidy -diff && $(GO) vet . && $(STATICCHECK) .
