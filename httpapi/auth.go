@@ -1,11 +1,13 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"strings"
 
 	"pipelinedht/httpapi/internal/httpconn"
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition/kv"
 )
 
@@ -84,4 +86,31 @@ func identityOf(ctx context.Context) *kv.Identity {
 
 func (s *Server) authorize(r *http.Request, need kv.Permission, key string) error {
 	return s.service.Authorize(callerOf(s.service, r), need, key)
+}
+
+// rejectExpired returns the error for a request that failed because its connection's certificate has expired.
+//
+// It closes the connection, so that the client presents its renewed certificate. But a client that has none cannot
+// connect again. So the connection stays open if a token was last used on it, or if it is from our Go or Python client.
+// Those replace it themselves after a renewal, except up to 0.27.0, when they read their certificate only once.
+func rejectExpired(w http.ResponseWriter, r *http.Request, err error) error {
+	isPython := r.Header["Connection"] == nil && r.UserAgent() == "" && r.Header.Get(clusterHeader) != "" && !httpconn.IsMultiplexed(w)
+	if !isPython && r.UserAgent() != syntax.GoClientAgent && !carriesTokens(r) {
+		w.Header().Set("Connection", "close")
+	}
+
+	if strings.HasPrefix(w.Header().Get("Preference-Applied"), "wait=") { // the client may have renewed it meanwhile
+		return httpErrorf(http.StatusServiceUnavailable, "the client certificate has expired during the wait; try again")
+	}
+	return err
+}
+
+// carriesTokens reports whether r's connection last authenticated under another name than that of its certificate.
+func carriesTokens(r *http.Request) bool {
+	identity := httpconn.Identity(r.Context())
+	if identity == nil {
+		return false
+	}
+	name := cmp.Or(identity.Within, identity).Name()
+	return name != "" && name != r.TLS.PeerCertificates[0].Subject.CommonName
 }

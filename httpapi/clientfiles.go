@@ -46,7 +46,7 @@ var clientModules = []string{
 }
 
 // pythonModules adds the modules that only the Python client has.
-var pythonModules = slices.Concat(clientModules, []string{"slots", "pool"})
+var pythonModules = slices.Concat(clientModules, []string{"slots", "pool", "tls"})
 
 // javaScriptModules adds the module that only the JavaScript client has.
 var javaScriptModules = slices.Concat(clientModules, []string{"waiters"})

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/httpapi/auth"
 	"pipelinedht/httpapi/internal/httpconn"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
@@ -125,6 +126,9 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 		err = h(w, r)
 	}
 
+	if errors.Is(err, auth.ErrExpired) {
+		err = rejectExpired(w, r, err)
+	}
 	if errors.Is(err, txn.ErrStale) || errors.Is(err, admin.ErrRetired) {
 		w.Header().Set("Connection", "close") // a retry on this connection would be rejected again
 	}

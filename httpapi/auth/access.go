@@ -116,6 +116,9 @@ var (
 	errNeedsTLS     = errors.New("this node requires TLS: use https://, or start it with --plain")
 )
 
+// ErrExpired means that the certificate with which a client connected has expired since.
+var ErrExpired = errors.New("the client certificate has expired; renew it, and connect again")
+
 // Restricts reports whether any client can be denied access.
 func (a *Access) Restricts() bool { return a != nil }
 
@@ -209,6 +212,8 @@ func (a *Access) authenticateByCertificate(list *acl, conn *tls.ConnectionState)
 	}
 
 	switch {
+	case name == "" && hasExpired(conn):
+		return nil, ErrExpired
 	case list.anyCertificate != nil:
 		return nil, errNoCert
 	case list.certificates[name] != nil:

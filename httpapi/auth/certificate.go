@@ -106,6 +106,12 @@ func (c *Certificate) Counts(client *tls.ConnectionState) bool {
 	})
 }
 
+// hasExpired reports whether a client's certificate, or one that it depends on, has expired since the handshake.
+func hasExpired(client *tls.ConnectionState) bool {
+	expired := func(certificate *x509.Certificate) bool { return time.Now().After(certificate.NotAfter) }
+	return client != nil && len(client.VerifiedChains) > 0 && slices.ContainsFunc(client.VerifiedChains[0], expired)
+}
+
 // hasSameKey reports whether two certificates have the same public key. The key identifies a CA across renewals, which
 // may change every other field.
 func hasSameKey(a, b *x509.Certificate) bool {

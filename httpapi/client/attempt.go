@@ -94,7 +94,9 @@ func readBody(in io.Reader, length int64, scratch *scratchBuffer) ([]byte, error
 // caller closes its body.
 func (a *attempt) send() (*http.Response, error) {
 	call := a.call
-	if err := a.cluster.pool.tlsErr; err != nil && a.node.scheme == "https" {
+	pool := a.cluster.pool
+	config, err := pool.tlsFiles.current()
+	if config == nil && a.node.scheme == "https" {
 		return nil, call.fail(invalidRequest{err}, false)
 	}
 
@@ -113,10 +115,14 @@ func (a *attempt) send() (*http.Response, error) {
 
 	resp, err := a.exchange(fields)
 	if err != nil {
-		return nil, call.fail(err, a.sent.Load())
+		isRefused := a.ctx.Err() == nil && isExpiryAlert(err)
+		if isRefused && hasExpired(pool.transports().config) { // otherwise the node's clock is wrong, so try another node
+			err = invalidRequest{errExpired}
+		}
+		return nil, call.fail(err, a.sent.Load() && !isRefused)
 	}
 	if (resp.StatusCode/100 == 2 || call.isAborted(resp)) && call.isFromNode(resp.Header) {
-		a.cluster.pool.fence.learn(call.path, resp.Header)
+		pool.fence.learn(call.path, resp.Header)
 		return resp, nil
 	}
 
@@ -124,6 +130,8 @@ func (a *attempt) send() (*http.Response, error) {
 	switch {
 	case isDismissal(resp):
 		return nil, call.fail(errClosed, call.proxyMayRetry())
+	case call.isLongPoll() && isRetryLater(resp) && pool.transports().config != config:
+		return nil, call.fail(errClosed, call.proxyMayRetry()) // the old certificate may have expired during the wait
 	case resp.StatusCode/100 == 2:
 		return nil, call.fail(errNoNode, true)
 	}

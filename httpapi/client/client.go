@@ -43,6 +43,8 @@ type Client struct {
 //   - DHT_CA is a file with the CA that signs the nodes' certificates; the default is the system's CAs. If it is
 //     set, host:port means https://host:port.
 //   - DHT_CERT and DHT_KEY are files with the client's certificate and key, for mutual TLS.
+//
+// When these files are renewed, the Client moves to new connections. Unusable files do not replace working ones.
 func New(address string, more ...string) *Client {
 	scheme, host := SplitAddress(address)
 	seeds := []string{host}
@@ -54,8 +56,7 @@ func New(address string, more ...string) *Client {
 		}
 	}
 
-	tlsCfg, err := tlsConfig()
-	return &Client{Token: getenv("DHT_TOKEN"), cluster: newPool(seeds, tlsCfg, err).seedCluster(scheme)}
+	return &Client{Token: getenv("DHT_TOKEN"), cluster: newPool(seeds, openTLSFiles()).seedCluster(scheme)}
 }
 
 // urlZone is how a URL escapes the "%" before an IPv6 zone, as in http://[fe80::1%25eth0]:9876 (RFC 6874).
@@ -72,12 +73,12 @@ func SplitAddress(address string) (scheme, host string) {
 	return "http", address
 }
 
-// TLS returns a copy of the Client's TLS configuration, or nil if it does not use TLS.
+// TLS returns a copy of the Client's current TLS configuration, or nil if it does not use TLS. The copy is not renewed.
 func (c *Client) TLS() *tls.Config {
 	if c.cluster.home.scheme != "https" {
 		return nil
 	}
-	return withSessionCache(c.cluster.pool.transport.TLSClientConfig, nil)
+	return withSessionCache(c.cluster.pool.transports().main.TLSClientConfig, nil)
 }
 
 // At returns a Client with the same settings that talks only to the node at address, which should be an address that

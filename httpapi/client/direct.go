@@ -38,14 +38,16 @@ func (c *Client) direct(address string, ownAddresses []net.Addr) *Client {
 	}
 	clusterName, _, _ := net.SplitHostPort(seeds[0])
 	other, p := c.withOwnPool(seeds, "https", address)
-	p.transport.DialTLSContext = p.counted(dialTLSWithFallback(other.TLS(), clusterName))
+	p.transport.DialTLSContext = p.counted(func(ctx context.Context, network, address string) (net.Conn, error) {
+		return dialTLSWithFallback(other.TLS(), clusterName)(ctx, network, address)
+	})
 	return other
 }
 
 // withOwnPool returns a Client for one node, and its new pool, whose transport the caller adjusts.
 func (c *Client) withOwnPool(seeds []string, scheme, address string) (*Client, *pool) {
 	old := c.cluster.pool
-	p := newPool(seeds, old.transport.TLSClientConfig, old.tlsErr)
+	p := newPool(seeds, old.tlsFiles)
 	p.fence = old.fence
 	other := c.forNode(p.node(scheme, address))
 	other.DisableMerging = true // a multiplexed connection would not use all of the caller's adjustments

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"sync/atomic"
 )
 
@@ -54,4 +55,14 @@ func certificateErrorOf(err error) *tls.CertificateVerificationError {
 	}
 	untrusted, _ := errors.AsType[*tls.CertificateVerificationError](err)
 	return untrusted
+}
+
+var errExpired = errors.New("the client certificate has expired: renew the files in DHT_CERT and DHT_KEY")
+
+// isExpiryAlert reports whether a server has rejected the handshake because the client's certificate has expired. With
+// TLS 1.3, the client learns this only after it has sent its request. crypto/tls does not export the type of an alert.
+func isExpiryAlert(err error) bool {
+	const certificateExpired = tls.AlertError(45)
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Err.Error() == certificateExpired.Error()
 }

@@ -96,7 +96,7 @@ func (l *muxLink) learn(n *node, resp *http.Response) {
 }
 
 func (l *muxLink) open(ctx context.Context, n *node, target *url.URL) {
-	mux, err := dialMux(ctx, n.pool.transport, target)
+	mux, err := dialMux(ctx, n.pool.transports().main, target)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -257,7 +257,7 @@ func (n *node) get(ctx context.Context, path string) (status int, header http.He
 	}
 
 	start := time.Now()
-	resp, err := n.pool.probes().RoundTrip(req)
+	resp, err := n.pool.transports().probes().RoundTrip(req)
 	if err != nil {
 		return 0, nil
 	}

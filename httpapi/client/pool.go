@@ -25,15 +25,13 @@ type dialFunc = func(ctx context.Context, network, address string) (net.Conn, er
 type pool struct {
 	seeds     []string // the addresses passed to New
 	fence     *labelFence
-	tlsErr    error // why the TLS settings could not be loaded
+	tlsFiles  *tlsFiles
 	wallClock func() time.Time
 
-	transport *http.Transport
-	// probes and singleUse return lazily created clones of transport. The first gives probes their own connections, and
-	// the second never reuses a connection.
-	probes, singleUse func() *http.Transport
-	dials             atomic.Uint64 // how many connections were opened
-	handoffs          *handoffs
+	transport *http.Transport // the first of transports.main, and the template for later ones
+	latest    atomic.Pointer[transports]
+	dials     atomic.Uint64 // how many connections were opened
+	handoffs  *handoffs
 
 	mu         sync.Mutex
 	nodes      map[[2]string]*node // by scheme and address
@@ -41,24 +39,51 @@ type pool struct {
 	stopProbes context.CancelCauseFunc
 }
 
-func newPool(seeds []string, tlsCfg *tls.Config, tlsErr error) *pool {
-	p := &pool{seeds: seeds, fence: &labelFence{given: seeds}, wallClock: time.Now, handoffs: newHandoffs(), nodes: make(map[[2]string]*node)}
+// transports has the HTTP connections that were opened with one version of the TLS files.
+type transports struct {
+	config *tls.Config // from tlsFiles.current
+	main   *http.Transport
+	// probes and singleUse return lazily created clones of main. The first gives probes their own connections, and the
+	// second never reuses a connection.
+	probes, singleUse func() *http.Transport
+}
+
+func newPool(seeds []string, files *tlsFiles) *pool {
+	p := &pool{seeds: seeds, fence: &labelFence{given: seeds}, tlsFiles: files, wallClock: time.Now, handoffs: newHandoffs()}
+	p.nodes = make(map[[2]string]*node)
 	p.transport = &http.Transport{MaxIdleConnsPerHost: idleConnections, DisableCompression: true, ExpectContinueTimeout: time.Second}
 	p.transport.DialContext = p.counted(newDialer().DialContext)
 	p.transport.IdleConnTimeout = maxIdleTime
-	p.transport.TLSClientConfig, p.tlsErr = withSessionCache(tlsCfg, tls.NewLRUClientSessionCache(0)), tlsErr
+	config, _ := files.current() // attempt.send reports the error
+	p.latest.Store(newTransports(p.transport, config))
+	return p
+}
 
+func newTransports(main *http.Transport, config *tls.Config) *transports {
+	main.TLSClientConfig = withSessionCache(config, tls.NewLRUClientSessionCache(0))
 	copyTransport := func(isSingleUse bool) func() *http.Transport {
 		return sync.OnceValue(func() *http.Transport {
-			t := p.transport.Clone()
+			t := main.Clone()
 			t.TLSHandshakeTimeout = connectTimeout // handshakes outlive their requests, and would pile up at a frozen node
 			t.IdleConnTimeout = idleTimeout
 			t.DisableKeepAlives = isSingleUse
 			return t
 		})
 	}
-	p.probes, p.singleUse = copyTransport(false), copyTransport(true)
-	return p
+	return &transports{config, main, copyTransport(false), copyTransport(true)}
+}
+
+// transports returns the transports for the current TLS files. A node checks a connection's certificate at each request,
+// so after a renewal the old connections only finish their requests.
+func (p *pool) transports() *transports {
+	if config, _ := p.tlsFiles.current(); config != p.latest.Load().config {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if config, _ = p.tlsFiles.current(); config != p.latest.Load().config {
+			p.retire(p.latest.Swap(newTransports(p.transport.Clone(), config)))
+		}
+	}
+	return p.latest.Load()
 }
 
 // withSessionCache returns a copy of cfg that uses cache to resume TLS sessions, or nil if cfg is nil. A session stands
@@ -126,10 +151,15 @@ func (p *pool) close() {
 	if p.probeCtx != nil {
 		p.stopProbes(errAnswered) // with another cause, an attempt would suspect its node and probe it
 		p.probeCtx = nil
-		p.probes().CloseIdleConnections()
+		p.latest.Load().probes().CloseIdleConnections()
 	}
+	p.retire(p.latest.Load())
+}
+
+// retire closes the multiplexed connections and those of t.main as soon as they are idle. The caller holds p.mu.
+func (p *pool) retire(t *transports) {
 	for _, n := range p.nodes {
 		n.link.close()
 	}
-	p.transport.CloseIdleConnections()
+	t.main.CloseIdleConnections()
 }

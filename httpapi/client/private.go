@@ -31,27 +31,12 @@ func (c privateClient) ReachesNode(ctx context.Context) bool {
 		return false
 	}
 
-	mux, err := dialMux(ctx, c.cluster.pool.transport, resp.Request.URL)
+	mux, err := dialMux(ctx, c.cluster.pool.transports().main, resp.Request.URL)
 	if err != nil {
 		return false
 	}
 	mux.retire()
 	return true
-}
-
-// ReloadTLS implements private.Client.
-func (c privateClient) ReloadTLS() {
-	old := c.cluster.pool
-	cfg, err := tlsConfig()
-	if err != nil { // a rotation may be halfway, with a new certificate and the old key
-		return
-	}
-	if old.tlsErr == nil && hasSameCertificates(cfg, old.transport.TLSClientConfig) {
-		return
-	}
-
-	c.cluster = newPool(old.seeds, cfg, nil).seedCluster(c.cluster.home.scheme)
-	old.close()
 }
 
 // DialWith implements private.Client.

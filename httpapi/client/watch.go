@@ -145,6 +145,8 @@ func readEvent(in *bufio.Reader, request *call) (record.Event, error) {
 	switch {
 	case err != nil:
 		return e, request.fail(fmt.Errorf("cannot read the watch: %w", err), false)
+	case e.Kind == record.EventEnd && e.Code == errcode.Unauthenticated: // a new connection may have a renewed certificate
+		return e, request.fail(&wrongConnection{e.Detail, anyConnection}, false)
 	case e.Kind == record.EventEnd:
 		return e, &Error{Request: request.name(), Code: e.Code, Err: errors.New(e.Detail)}
 	}

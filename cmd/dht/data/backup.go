@@ -60,8 +60,8 @@ read all keys.
 FILE receives one full backup, and appears only when the backup is complete. If FILE is '-', the backup goes to standard
 output. A file may contain part of a transaction unless you give --consistent.
 
-To read the token from a file, set DHT_TOKEN_FILE, which overrides DHT_TOKEN. With --every, that file and the files in
-DHT_CA, DHT_CERT and DHT_KEY are read again before each point, so you can rotate them.`,
+To read the token from a file, set DHT_TOKEN_FILE, which overrides DHT_TOKEN. With --every, that file is read again
+before each point, so you can rotate the token.`,
 		Example: `dht backup backups/
 dht backup s3://bucket/prod --every 1m --keep 7d
 dht backup bank.dht --consistent

@@ -6,14 +6,12 @@ import (
 	"strings"
 
 	"pipelinedht/httpapi/client"
-	"pipelinedht/httpapi/client/private"
 	"pipelinedht/httpapi/record/lines"
 )
 
-// reloadCredentials rereads the CA, certificate and token files, so that a continuous backup survives their rotation.
-// If a file cannot be read, the previous credential stays in use.
-func (b *backup) reloadCredentials(c *client.Client) {
-	private.Of(c).ReloadTLS()
+// reloadToken rereads the token file, so that a continuous backup survives a rotation. If the file cannot be read, the
+// previous token stays in use.
+func (b *backup) reloadToken(c *client.Client) {
 	if err := b.loadToken(c); err != nil {
 		b.Warnf("warning: cannot reload the token, so the previous token stays in use: %s", err)
 	}

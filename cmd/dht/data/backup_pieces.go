@@ -64,7 +64,7 @@ func (r *repositoryBackup) startFill(ctx context.Context) {
 func (r *repositoryBackup) keepFilling(ctx context.Context, c *client.Client, options repository.AddOptions) error {
 	defer c.Close() // after a certificate rotation, c no longer shares r.client's connections
 	for {
-		r.reloadCredentials(c)
+		r.reloadToken(c)
 		err := r.writer.Fill(ctx, c, options)
 		if err == nil || ctx.Err() != nil || errors.Is(err, objstore.ErrLockLost) {
 			return err

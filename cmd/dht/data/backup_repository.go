@@ -86,7 +86,7 @@ func (b *backup) toRepository(ctx context.Context, c *client.Client, location st
 func (r *repositoryBackup) repeat(ctx context.Context) error {
 	for ctx.Err() == nil {
 		r.nextPoint = time.Now().Add(r.every)
-		r.reloadCredentials(r.client)
+		r.reloadToken(r.client)
 
 		before := r.points
 		err := r.addPoint(ctx)

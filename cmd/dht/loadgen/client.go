@@ -56,7 +56,8 @@ func (c *client) run(ctx context.Context, end time.Time) {
 			c.record(op, NoResponse, 0, err)
 		}
 
-		if err != nil && !c.redial(ctx, end) {
+		isExpiring := !c.conn.replaceAt.IsZero() && sent.After(c.conn.replaceAt)
+		if (err != nil || isExpiring) && !c.redial(ctx, end) {
 			return
 		}
 		time.Sleep(c.Think)
@@ -113,15 +114,21 @@ type conn struct {
 	codec         Codec
 	timeout       time.Duration
 	renewAt       time.Time   // when the next deadline has to be set
+	replaceAt     time.Time   // shortly before its client certificate expires; zero means never
 	stopAfterFunc func() bool // stops watching the context
 }
 
 // dial connects to address. Once ctx is done, a pending response must arrive within stopTimeout.
-func dial(ctx context.Context, address string, tlsConfig *tls.Config, codec Codec, timeout time.Duration) (*conn, error) {
+func dial(ctx context.Context, address string, tlsConfig func() *tls.Config, codec Codec, timeout time.Duration) (*conn, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	connect := dialer.DialContext
-	if tlsConfig != nil {
-		connect = (&tls.Dialer{NetDialer: &dialer, Config: tlsConfig}).DialContext
+	var replaceAt time.Time
+	if tlsConfig != nil && tlsConfig() != nil {
+		cfg := tlsConfig()
+		connect = (&tls.Dialer{NetDialer: &dialer, Config: cfg}).DialContext
+		if own := cfg.Certificates; len(own) > 0 && own[0].Leaf != nil && time.Until(own[0].Leaf.NotAfter) > time.Second {
+			replaceAt = own[0].Leaf.NotAfter.Add(-time.Second)
+		}
 	}
 	nc, err := connect(ctx, "tcp", address)
 	if err != nil {
@@ -129,7 +136,7 @@ func dial(ctx context.Context, address string, tlsConfig *tls.Config, codec Code
 	}
 
 	const buffer = 32 << 10
-	c := &conn{Conn: nc, reader: bufio.NewReaderSize(nc, buffer), codec: codec, timeout: cmp.Or(timeout, defaultTimeout)}
+	c := &conn{Conn: nc, reader: bufio.NewReaderSize(nc, buffer), codec: codec, timeout: cmp.Or(timeout, defaultTimeout), replaceAt: replaceAt}
 	c.stopAfterFunc = context.AfterFunc(ctx, func() {
 		_ = nc.SetDeadline(time.Now().Add(stopTimeout)) // fails only if the connection is closed
 	})

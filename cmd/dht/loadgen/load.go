@@ -28,11 +28,11 @@ import (
 // start.
 type Load struct {
 	Targets     []Target
-	Protocol    Protocol    // nil means HTTP
-	TLS         *tls.Config // nil means no TLS
-	Connections int         // assigned to the targets round-robin
-	Reads       float64     // fraction of Gets, from 0 to 1; all other requests are Puts
-	ValueBytes  int         // length of the values, at least NonceBytes
+	Protocol    Protocol           // nil means HTTP
+	TLS         func() *tls.Config // is called for each dial; nil, or a nil result, means no TLS
+	Connections int                // assigned to the targets round-robin
+	Reads       float64            // fraction of Gets, from 0 to 1; all other requests are Puts
+	ValueBytes  int                // length of the values, at least NonceBytes
 	// Skew is the exponent of the Zipf distribution of the keys. It is below 1, and 0 means a uniform
 	// distribution. With a skew, the first key of a target is the most popular one.
 	Skew    float64

@@ -252,7 +252,7 @@ func (b *bench) run(ctx context.Context) error {
 func (b *bench) load() *loadgen.Load {
 	l := &loadgen.Load{
 		Protocol:    loadgen.HTTP{Token: b.client.Token},
-		TLS:         b.client.TLS(),
+		TLS:         b.client.TLS,
 		Connections: b.connections,
 		Reads:       float64(b.readPercent) / 100,
 		ValueBytes:  int(b.valueSize),

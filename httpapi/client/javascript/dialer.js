@@ -1,13 +1,13 @@
-// How pipelinedht/node opens a connection: the TLS files, session resumption, and how many dials a node's distance calls for.
+// How pipelinedht/node opens a connection: session resumption, and how many dials a node's distance calls for.
 
-import { readFileSync } from "node:fs"
 import net from "node:net"
 import { performance } from "node:perf_hooks"
-import process from "node:process"
-import tls from "node:tls"
 import { urlToHttpOptions } from "node:url"
 
+import { connectTLS, optionsForTLS } from "./tlsfiles.js"
 import { hungAfter } from "./waiting.js"
+
+/** @import tls from "node:tls" */
 
 const dialCost = { tls: 2, tcp: 0.1 } // ms of CPU, roughly
 const assumedWait = 15 // ms that a dial is assumed to wait for the network, until one has been measured
@@ -67,7 +67,7 @@ class Dialer {
 		const { secureContext } = options
 		const last = this.#session
 		const session = last && last.secureContext === secureContext && Date.now() < last.expiresAt ? last.ticket : undefined
-		const socket = tls.connect({ host, port, servername: net.isIP(host) ? undefined : host, session, ...options })
+		const socket = connectTLS({ host, port, servername: net.isIP(host) ? undefined : host, session, ...options })
 
 		socket.once("session", ticket => {
 			const isVerified = socket.authorized && !socket.isSessionReused()
@@ -88,42 +88,6 @@ function expiryOf(socket) {
 	const chain = new Set([socket.getPeerCertificate(true)])
 	for (const certificate of chain) if (certificate?.issuerCertificate) chain.add(certificate.issuerCertificate)
 	return Math.min(Date.now() + maxSessionAge, ...[...chain].map(certificate => Date.parse(certificate?.valid_to)))
-}
-
-/** @type {{pem: string, secureContext: tls.SecureContext} | undefined} */
-let lastParsed
-
-/**
- * Reads the TLS files at each dial, so that renewed ones count, but parses them only when their contents change. Parsing a large
- * CA bundle blocks the event loop for about 0.1 s.
- * @returns {tls.ConnectionOptions}
- */
-function optionsForTLS() {
-	const files = filesForTLS()
-	if (!files.ca) return files // The program may change Node's default CAs at any time.
-
-	const pem = [files.ca, files.cert, files.key].join("\0")
-	if (lastParsed?.pem !== pem) lastParsed = { pem, secureContext: tls.createSecureContext(files) }
-	return { ...files, secureContext: lastParsed.secureContext }
-}
-
-function filesForTLS() {
-	const cert = fileOf("DHT_CERT")
-	const key = cert && (fileOf("DHT_KEY") ?? cert)
-	return { ca: fileOf("DHT_CA"), cert, key }
-}
-
-/** @param {string} variable of the environment, with the name of a file */
-function fileOf(variable) {
-	const name = process.env[variable]?.trim()
-	try {
-		const text = name ? readFileSync(name) : undefined
-		const isUTF16 = ["fffe", "feff"].includes(text?.toString("hex", 0, 2) ?? "") // as Windows PowerShell writes it
-		if (isUTF16) throw new Error("it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it")
-		return text
-	} catch (error) {
-		throw new Error(`${variable} names a file that cannot be read: ${/** @type {Error} */ (error).message}`)
-	}
 }
 
 export { Dialer }

@@ -3,6 +3,7 @@
 import { setImmediate } from "node:timers"
 
 import { FrameParser, MergedReply, encode, kinds, maxHead, preface } from "./frames.js"
+import { hasOldCertificate } from "./tlsfiles.js"
 import { failureOf, probeAfter } from "./transport.js"
 import { afterRunning, now } from "./waiting.js"
 
@@ -69,7 +70,7 @@ class SharedConnection {
 		const isSilent = now() - this.#quietSince >= probeAfter
 		// The socket's timer does not run while the event loop is blocked or the process is frozen.
 		const hasExpired = Date.now() - this.#heardAt >= this.#idleTimeout
-		if (this.hasOpened && (isSilent || hasExpired)) this.#retire()
+		if (this.hasOpened && (isSilent || hasExpired || hasOldCertificate(this.#socket))) this.#retire()
 
 		return this.hasOpened && !this.isRetired && this.#callers < maxInFlight
 	}

@@ -20,10 +20,6 @@ type Client interface {
 	// ReachesNode reports whether the Client is connected to a node with no HTTP proxy in between. It returns false for
 	// nodes up to 0.15.0, which cannot confirm that.
 	ReachesNode(ctx context.Context) bool
-	// ReloadTLS rereads the files named by DHT_CA, DHT_CERT and DHT_KEY. If they have changed and are valid, the Client
-	// drops its connections and cached state, and uses the new files. No call may be in flight. Copies of the Client
-	// keep the old settings.
-	ReloadTLS()
 	// DialWith replaces the network, for a simulation. Call it before the first request.
 	DialWith(dial func(ctx context.Context, network, address string) (net.Conn, error))
 }

@@ -39,7 +39,8 @@ class _Pool:
     for the node, so the limit falls when a dial fails or is slow, and grows with each prompt success.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, certificate: Callable[[], Optional[bytes]]) -> None:
+        self._certificate = certificate  # returns the client's current one
         self.idle: list[_Connection] = []
         self.hung_after = _HUNG_AFTER  # in seconds; longer for a distant node
         self._quickest_dial = math.inf  # in seconds
@@ -108,7 +109,9 @@ class _Pool:
     async def _check(self, connection: _Connection) -> bool:
         """Reports whether an idle connection is usable, and closes it otherwise."""
         try:
-            if time.monotonic() < connection.expires_at and await connection.is_quiet():
+            # A node checks the connection's certificate at each request, and an old one will expire.
+            is_current = connection.certificate == self._certificate()
+            if is_current and time.monotonic() < connection.expires_at and await connection.is_quiet():
                 return True
         except asyncio.CancelledError:  # Unlike a signal, a cancellation cannot interrupt a read.
             self.put(connection)

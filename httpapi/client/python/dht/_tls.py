@@ -1,0 +1,114 @@
+"""The files for TLS, which may be renewed while the program runs."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import ssl
+import time
+from collections.abc import Iterator
+from typing import NamedTuple, Optional
+
+from ._arguments import _setting
+from ._errors import _raise_if_from_signal
+
+_TLS_CHECK_INTERVAL = 0.1  # seconds for which the files are assumed to be unchanged
+
+
+class _LoadedFiles(NamedTuple):
+    context: ssl.SSLContext
+    texts: list[Optional[bytes]]  # of the CA, the certificate and the key
+    context_type: type[ssl.SSLContext]
+
+
+class _TLSFiles:
+    """The CA, DHT_CERT and DHT_KEY. Unusable files, as during a renewal, do not replace working ones.
+
+    It has no lock, which a fork or a signal could leave held. At worst, several threads load the same files.
+    """
+
+    def __init__(self, ca: str) -> None:
+        certificate = _setting("DHT_CERT")
+        names = ca, certificate, certificate and _setting("DHT_KEY")
+        # The program may change its directory.
+        self.ca, self._certificate, self._key = (name and os.path.abspath(name) for name in names)
+        self._loaded: Optional[_LoadedFiles] = None
+        self._invalid: list[Optional[bytes]] = []  # the last texts that could not be parsed
+        self._checked_at = -math.inf
+
+    def context(self) -> ssl.SSLContext:
+        """Returns the context for a new connection. It raises OSError if the files have never been usable."""
+        self._check()
+        loaded = self._loaded
+        # gevent may replace the class after the table was made, and an older context fails on its sockets.
+        if not loaded or loaded.context_type is not ssl.SSLContext:
+            loaded = self._load(self._read(), password=None)
+        return loaded.context
+
+    def certificate(self) -> Optional[bytes]:
+        """Identifies the certificate that a new connection presents."""
+        self._check()
+        return self._loaded.texts[1] if self._loaded else None
+
+    def _check(self) -> None:
+        """Loads the files if they have changed."""
+        now = time.monotonic()
+        if not self._loaded or now < self._checked_at + _TLS_CHECK_INTERVAL:
+            return
+        # Other threads of a busy program go on meanwhile. After a pause, the certificate may have expired.
+        if now < self._checked_at + 1:
+            self._checked_at = now
+
+        try:
+            texts = self._read()
+            if None not in texts and texts not in (self._loaded.texts, self._invalid):
+                try:
+                    self._load(texts, password="")  # With None, OpenSSL would prompt for an encrypted key.
+                except ssl.SSLError:
+                    self._invalid = texts
+        except OSError as error:
+            _raise_if_from_signal(error)
+        self._checked_at = now
+
+    def _read(self) -> list[Optional[bytes]]:
+        return [_read_regular(name) if name else b"" for name in (self.ca, self._certificate, self._key)]
+
+    def _load(self, texts: list[Optional[bytes]], password: Optional[str]) -> _LoadedFiles:
+        with _naming(f"the CA's file {self.ca} (from ca or DHT_CA)"):
+            context = ssl.create_default_context(cafile=self.ca or None)
+        certificate, key = self._certificate, self._key or self._certificate
+        if certificate:
+            with _naming(f"{certificate} (DHT_CERT) with the key in {key} (DHT_KEY)"):
+                context.load_cert_chain(certificate, key, password)
+
+        loaded = self._loaded = _LoadedFiles(context, texts, ssl.SSLContext)
+        return loaded
+
+
+def _read_regular(name: str) -> Optional[bytes]:
+    """Returns the contents of a file, or None if it is missing, or is a pipe, which can be read only once."""
+    if not os.path.isfile(name):
+        return None
+    with open(name, "rb") as file:
+        text = file.read()
+    if text[:2] in (b"\xff\xfe", b"\xfe\xff"):  # as Windows PowerShell writes it; ssl would not say why
+        reason = "it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it"
+        raise ssl.SSLError(ssl.SSL_ERROR_SSL, f"{name}: {reason}")
+    return text
+
+
+def _explain_expiry(error: Optional[BaseException]) -> None:
+    """Rewords a node's alert, which does not say whose certificate has expired."""
+    if isinstance(error, ssl.SSLError) and "ALERT_CERTIFICATE_EXPIRED" in str(error):
+        error.strerror = "the client certificate has expired: renew the files in DHT_CERT and DHT_KEY"
+
+
+@contextlib.contextmanager
+def _naming(files: str) -> Iterator[None]:
+    """Adds the files to an error of the module ssl, which does not name them."""
+    try:
+        yield
+    except OSError as error:
+        error.strerror = f"cannot load {files}: {error.strerror}"
+        raise

@@ -1,0 +1,129 @@
+package client
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"pipelinedht/httpapi/record/lines"
+)
+
+// tlsCheckInterval is how long the TLS files are assumed to be unchanged.
+const tlsCheckInterval = 100 * time.Millisecond
+
+// tlsFiles follows the files in DHT_CA, DHT_CERT and DHT_KEY, so that a Client outlives its first certificate.
+//
+// Unlike with package reload, all callers wait for a check. A Client that was idle may hold an expired certificate.
+type tlsFiles struct {
+	paths map[string]string // by environment variable
+
+	mu        sync.Mutex
+	checkedAt time.Time
+	texts     map[string][]byte // the contents that were last parsed, valid or not
+	config    *tls.Config       // from the last valid contents; nil if there were none
+	err       error             // why the last load failed
+}
+
+func openTLSFiles() *tlsFiles {
+	f := &tlsFiles{paths: make(map[string]string)}
+	if getenv("DHT_CA") != "" {
+		f.paths["DHT_CA"] = getenv("DHT_CA")
+	}
+	if getenv("DHT_CERT") != "" {
+		f.paths["DHT_CERT"], f.paths["DHT_KEY"] = getenv("DHT_CERT"), getenv("DHT_KEY")
+	}
+	f.load()
+
+	for variable, path := range f.paths {
+		if absolute, err := filepath.Abs(path); err == nil { // the program may change its directory
+			f.paths[variable] = absolute
+		}
+	}
+	return f
+}
+
+// current returns the latest valid configuration, or nil and the reason. The pointer changes only with the files.
+func (f *tlsFiles) current() (*tls.Config, error) {
+	if len(f.paths) > 0 {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if time.Since(f.checkedAt) >= tlsCheckInterval && f.areRegular() {
+			f.load()
+		}
+	}
+	return f.config, f.err
+}
+
+// areRegular reports whether the files exist and can be read again. A pipe cannot.
+func (f *tlsFiles) areRegular() bool {
+	f.checkedAt = time.Now()
+	for _, path := range f.paths {
+		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+			return false
+		}
+	}
+	return true
+}
+
+// load reads the files, and parses them if they have changed. Files that are unusable, as they often are in the middle
+// of a renewal, do not replace a working configuration.
+func (f *tlsFiles) load() {
+	texts := make(map[string][]byte)
+	isWhole := true
+	for _, variable := range slices.Sorted(maps.Keys(f.paths)) {
+		text, err := lines.ReadTextFile(f.paths[variable])
+		if err != nil {
+			f.err = fmt.Errorf("%s: %w", variable, err)
+			return
+		}
+		texts[variable] = text
+		isWhole = isWhole && !isTruncated(text)
+	}
+	if f.texts != nil && maps.EqualFunc(texts, f.texts, bytes.Equal) {
+		return
+	}
+
+	f.texts = texts
+	config, err := f.parse()
+	f.err = err
+	// A token still works on a connection whose certificate has expired, but that connection cannot be replaced.
+	if err == nil && (f.config == nil || (isWhole && !hasExpired(config))) {
+		f.config = config
+	}
+}
+
+func (f *tlsFiles) parse() (*tls.Config, error) {
+	cfg := new(tls.Config)
+	if ca, isSet := f.texts["DHT_CA"]; isSet {
+		cfg.RootCAs = x509.NewCertPool()
+		if !cfg.RootCAs.AppendCertsFromPEM(ca) {
+			return nil, fmt.Errorf("DHT_CA: %s has no certificate in PEM form", f.paths["DHT_CA"])
+		}
+	}
+
+	if certificate, isSet := f.texts["DHT_CERT"]; isSet {
+		pair, err := tls.X509KeyPair(certificate, f.texts["DHT_KEY"])
+		if err != nil {
+			return nil, fmt.Errorf("DHT_CERT and DHT_KEY: %w", err)
+		}
+		cfg.Certificates = []tls.Certificate{pair}
+	}
+	return cfg, nil
+}
+
+// isTruncated reports whether text ends inside a PEM block. crypto/tls would silently drop that part of a chain.
+func isTruncated(text []byte) bool {
+	lastBlock := text[max(bytes.LastIndex(text, []byte("-----BEGIN")), 0):]
+	return bytes.Count(lastBlock, []byte("-----")) < 4
+}
+
+func hasExpired(cfg *tls.Config) bool {
+	return len(cfg.Certificates) > 0 && cfg.Certificates[0].Leaf != nil && time.Now().After(cfg.Certificates[0].Leaf.NotAfter)
+}
