@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -65,7 +64,8 @@ var proxies = []proxy{
 // documented returns the settings in docs/operations/proxies.md.
 func (p *proxy) documented(t *testing.T) string {
 	t.Helper()
-	return harness.MatchIn(t, "docs/operations/proxies.md", "(?s)\n## "+regexp.QuoteMeta(p.Name)+"\n.*?```\\w+\n(.*?)```")
+	_, settings := p.Documented(t)
+	return settings
 }
 
 // tcpRelay sits between a proxy and a node. On a request for /db/cut it closes the connection instead of forwarding,

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -71,6 +72,16 @@ func NginxWith(directives string) Server {
 	s := Nginx
 	s.template = strings.Replace(s.template, "events {}", directives, 1)
 	return s
+}
+
+// Documented returns the proxy and its settings as docs/operations/proxies.md gives them.
+func (s Server) Documented(t *testing.T) (_ Server, settings string) {
+	t.Helper()
+	const manual = "docs/operations/proxies.md"
+	if s.Name == Varnish.Name {
+		s.command += " " + harness.MatchIn(t, manual, "start `varnishd` with `([^`]*)`")
+	}
+	return s, harness.MatchIn(t, manual, "(?s)\n## "+regexp.QuoteMeta(s.Name)+"\n.*?```\\w+\n(.*?)```")
 }
 
 // Start runs the proxy until the test ends, and returns its address. In the settings, 10.0.0.1:9876 stands for
