@@ -28,10 +28,7 @@ const minRequests = 64
 
 // A long page of a listing takes several MiB while it is built. A node builds one at a time, and one more for every
 // listingWorkerBytes of memory beyond smallNodeBytes.
-const (
-	smallNodeBytes     = 256 << 20
-	listingWorkerBytes = 32 << 20
-)
+const listingWorkerBytes = 32 << 20
 
 // memoryUnits returns the units in the process's limit or the machine's memory (0 if unknown), whichever is less. A
 // node that shares its process cannot tell how much is meant for it, and gets one unit.

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -138,6 +139,23 @@ func (m Memory) LimitGo(outside uint64) {
 	current := debug.SetMemoryLimit(-1)
 	if wanted < current-tolerance || wanted > current+tolerance {
 		debug.SetMemoryLimit(wanted) // stops the world, so only for a large change
+	}
+}
+
+// Each core costs memory for Go's caches and threads: 64 cores raised the peak of a 256 MiB node by 40 MiB, and eight by
+// nothing measurable. A node uses at most smallNodeCores, and one more for every coreBytes beyond smallNodeBytes.
+const (
+	smallNodeBytes = 256 << 20
+	smallNodeCores = 8
+	coreBytes      = 4 << 20
+)
+
+// LimitCores lowers GOMAXPROCS if the process has too little memory for its cores.
+func (m Memory) LimitCores(log *slog.Logger) {
+	affordable := smallNodeCores + max(m.limit-smallNodeBytes, 0)/coreBytes
+	if m.ownsProcess && int64(runtime.GOMAXPROCS(0)) > affordable {
+		runtime.GOMAXPROCS(int(affordable))
+		log.Info("the node uses only some of the cores, because of its memory limit", "cores", affordable, "limit", m.limit)
 	}
 }
 

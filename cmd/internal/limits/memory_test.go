@@ -1,7 +1,9 @@
 package limits
 
 import (
+	"log/slog"
 	"math"
+	"runtime"
 	"testing"
 )
 
@@ -19,6 +21,23 @@ func TestStoreGetsLargerBudgetWhenMoreMemoryIsAvailable(t *testing.T) {
 	} {
 		if got := divide(c.limit, c.machine, false).Store; got != c.want {
 			t.Errorf("limit %d on a machine of %d: the store gets %d MiB, want %d", c.limit, c.machine, got/mib, c.want/mib)
+		}
+	}
+}
+
+func TestOnlySmallNodeThatOwnsItsProcessGivesUpCores(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	for memory, want := range map[Memory]int{
+		{limit: 64 << 20, ownsProcess: true}:      8,
+		{limit: 256 << 20, ownsProcess: true}:     8,
+		{limit: 512 << 20, ownsProcess: true}:     64,
+		{limit: math.MaxInt64, ownsProcess: true}: 64,
+		{limit: 256 << 20}:                        64,
+	} {
+		runtime.GOMAXPROCS(64)
+		memory.LimitCores(slog.New(slog.DiscardHandler))
+		if got := runtime.GOMAXPROCS(0); got != want {
+			t.Errorf("%+v: got %d cores, want %d", memory, got, want)
 		}
 	}
 }
