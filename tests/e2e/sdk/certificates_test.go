@@ -57,6 +57,12 @@ func withCertificateEach(t *testing.T, ca *harness.CA, languages string, test fu
 	running.Wait()
 }
 
+// warmUpTLS makes a driver's first call over TLS, which may be slow. It uses a client of its own, so that the test's
+// client starts with the certificate that expires.
+func warmUpTLS(t *testing.T, d *driver, n *harness.Node) {
+	d.expect(t, target{Nodes: []string{n.Address()}, Timeout: 59}, "get", args{"key": "missing"}, "null")
+}
+
 func TestCallsLocksAndWatchesOutliveFirstCertificate(t *testing.T) {
 	t.Parallel()
 	const languages = certificateLanguages + " " + muxLanguage
@@ -68,7 +74,7 @@ func TestCallsLocksAndWatchesOutliveFirstCertificate(t *testing.T) {
 	withCertificateEach(t, ca, languages, func(t *testing.T, d *driver) {
 		key := func(name string) string { return d.language + "/" + name }
 		must(t, n.Put(key("taken"), "by another client"))
-		d.expect(t, dst, "get", args{"key": "missing"}, "null") // the first call may be slow
+		warmUpTLS(t, d, n)
 		expiry := ca.Issue(d.language, shortValidity).NotAfter
 		renewal := time.AfterFunc(shortValidity/2, func() { ca.Issue(d.language, time.Hour) })
 		defer renewal.Stop()
@@ -121,7 +127,7 @@ func TestExpiredCertificateIsReportedUntilItIsRenewed(t *testing.T) {
 	withCertificateEach(t, ca, certificateLanguages, func(t *testing.T, d *driver) {
 		connected := target{Nodes: []string{n.Address()}}
 		withToken := target{Nodes: []string{"https://" + strings.ToUpper(n.Address())}, Token: n.Token}
-		d.expect(t, connected, "get", get, "null") // the first call may be slow
+		warmUpTLS(t, d, n)
 		expiry := ca.Issue(d.language, shortValidity).NotAfter
 		for time.Until(expiry) > time.Second { // keep the connections open
 			d.expect(t, connected, "get", get, "null")
