@@ -9,6 +9,10 @@ import (
 // maxDirectUsers is how many requests for one key may bypass KeyBudget.contended.
 const maxDirectUsers = 2
 
+// maxBacklog caps the slots for one key, however large the budget is. A larger node does not serve a hot key faster, so
+// a longer backlog would only turn prompt rejections into timeouts with unknown outcomes.
+const maxBacklog = 128
+
 // KeyBudget is a Budget of slots for requests that queue for their keys at a primary, where they cannot be shed. The
 // backlog of a hot key would take all slots of a plain Budget, and requests for other keys would time out behind it.
 //
@@ -28,12 +32,12 @@ type KeyHold struct {
 	directKeys      []string // nil if contended is set
 }
 
-// NewKeyBudget returns a KeyBudget in which the requests for one key can get perKey slots. A quarter as many again are
-// left for other keys.
+// NewKeyBudget returns a KeyBudget in which the requests for one key can get perKey slots, up to maxBacklog. A quarter
+// of perKey is added for other keys.
 func NewKeyBudget(perKey int) *KeyBudget {
 	return &KeyBudget{
 		all:         NewBudget(perKey + perKey/4),
-		contended:   NewBudget(max(perKey-maxDirectUsers, 1)),
+		contended:   NewBudget(max(min(perKey, maxBacklog)-maxDirectUsers, 1)),
 		directUsers: make(map[string]int),
 	}
 }

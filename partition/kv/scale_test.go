@@ -94,3 +94,18 @@ func TestAddedWatchesShareSocketsWithLongPolls(t *testing.T) {
 		}
 	})
 }
+
+func TestBacklogOfHotKeyDoesNotGrowWithNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, table := newService(kv.Config{Limits: kv.Limits{Requests: 8 * 512}})
+		table.block = make(chan struct{})
+		for range 200 {
+			go func() { _ = operations["transaction put"].run(call{t.Context(), s, kv.Caller{}, "hot", nil}) }()
+		}
+		synctest.Wait()
+		if got := s.LimitUsage(4)["transactions"].Used; got != 128 {
+			t.Errorf("got %d transactions on one key, want 128", got)
+		}
+		close(table.block)
+	})
+}
