@@ -24,11 +24,14 @@ func (s *Service) LimitUsage(partitions int) map[string]LimitUsage {
 		readers.Rejected += s.results.Usage().Rejected
 	}
 
+	waiting := s.waitingSockets.Usage()
+	waiting.Rejected += s.addedWatches.Usage().Rejected
+
 	return map[string]LimitUsage{
 		"connections":          s.connections().LimitUsage,
 		"long_polls":           inMultiplesOf(minPollBytes, s.polls.Usage()),
 		"watches":              inMultiplesOf(s.watchCost(partitions), s.watches.Usage()),
-		"waiting_files":        s.waitingSockets.Usage(),
+		"waiting_files":        waiting,
 		"requests":             s.requests.Usage(),
 		"transactions":         s.transactions.Usage(),
 		"reading_transactions": readers,

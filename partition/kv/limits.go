@@ -78,7 +78,7 @@ type Scale struct {
 	// no limit.
 	Sockets int
 	// WaitingSockets limits the sum of long polls and of the watches that Memory adds, so that they cannot hold every
-	// socket. 0 means no limit.
+	// socket. Those watches get at most half, because they may never end. 0 means no limit.
 	WaitingSockets int
 }
 

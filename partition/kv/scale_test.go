@@ -57,6 +57,24 @@ func TestScaledLimitsAdmitMoreAndReportTheirUsage(t *testing.T) {
 	}
 }
 
+func TestAddedWatchesLeaveSocketsForLongPolls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := newService(kv.Config{
+			Limits: kv.Limits{ValueBytes: 1, LargeBytes: 300 << 10},
+			Scale:  kv.Scale{Memory: 8, WaitingSockets: 4},
+		})
+		for err := error(nil); err == nil; {
+			_, err = s.Watch(kv.Caller{}, partition.Feed{}, false)
+		}
+
+		fill(t, s, "wait", 2)
+		want := kv.LimitUsage{Size: 4, Used: 4, Rejected: 1} // one watch, and no long poll
+		if got := s.LimitUsage(4)["waiting_files"]; got != want {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	})
+}
+
 func TestAddedWatchesShareSocketsWithLongPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const unitWatches = 2

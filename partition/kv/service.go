@@ -63,6 +63,7 @@ type Service struct {
 	polls          *admission.Quota // bytes of long polls
 	watches        *admission.Quota // bytes of watches
 	waitingSockets *admission.Quota // see Scale.WaitingSockets
+	addedWatches   *admission.Quota // the watches' half of waitingSockets
 
 	connections func() ConnectionUsage
 
@@ -98,6 +99,7 @@ func New(cfg Config) *Service {
 		polls:          admission.NewQuota(int64(limits.Waiting) * minPollBytes),
 		watches:        admission.NewQuota(int64(limits.LargeBytes) * int64(scale.Memory)),
 		waitingSockets: admission.NewQuota(int64(scale.WaitingSockets)),
+		addedWatches:   admission.NewQuota(int64(scale.WaitingSockets / 2)),
 		connections:    func() ConnectionUsage { return ConnectionUsage{} },
 	}
 
