@@ -19,21 +19,22 @@ type handshakeQueue struct {
 	isNewestNext bool
 }
 
-// enter waits for the caller's turn, which lasts until leave.
-func (q *handshakeQueue) enter() {
+// enter waits for the caller's turn, which lasts until leave. It reports whether another client had the turn.
+func (q *handshakeQueue) enter() (hasWaited bool) {
 	q.mu.Lock()
 	if !q.isTaken {
 		q.isTaken = true
 		q.mu.Unlock()
 		// Let other clients join the queue. On a single core they would otherwise wait in Go's run queue, in order.
 		runtime.Gosched()
-		return
+		return false
 	}
 
 	turn := make(chan struct{})
 	q.waiting.PushBack(turn)
 	q.mu.Unlock()
 	<-turn
+	return true
 }
 
 // leave passes the turn on. An unused turn goes to the same end of the queue again, so that dead connections are

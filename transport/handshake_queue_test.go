@@ -63,6 +63,20 @@ func TestNodeHandshakeDoesNotWaitInClientQueue(t *testing.T) {
 	})
 }
 
+func TestClientThatLeavesIdleListenerIsNotCountedAsDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		l := &Listener{Logger: slog.New(slog.DiscardHandler)}
+		l.Clients = func(*tls.ClientHelloInfo) (*tls.Config, error) { return &tls.Config{}, far.Close() }
+
+		go tls.Client(near, &tls.Config{ServerName: "probe"}).Handshake()
+		(&Accepted{Conn: far, listener: l}).ConnectionState()
+		if dropped := l.handshakes.Dropped.Load(); dropped != 0 {
+			t.Errorf("got %d dropped handshakes, though none had to wait", dropped)
+		}
+	})
+}
+
 func TestBusySlotDoesNotDelayOtherSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var computed []string

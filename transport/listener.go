@@ -179,12 +179,13 @@ func (a *Accepted) awaitTurn(slot *handshakeSlot, hello *tls.ClientHelloInfo, de
 	l.handshakes.Queued.Add(1)
 	defer l.handshakes.Queued.Add(-1)
 
+	hasWaited := false
 	if !l.isFromNode(hello) {
-		slot.clientQueue.enter()
+		hasWaited = slot.clientQueue.enter()
 		defer func() { slot.clientQueue.leave(err == nil) }()
 	}
 	slot.cpu.Lock()
-	if err = a.checkOpen(deadline); err != nil {
+	if err = a.checkOpen(deadline); err != nil && hasWaited {
 		l.handshakes.Dropped.Add(1)
 	}
 	return err
