@@ -20,7 +20,7 @@ const minConflictBackoff, maxConflictBackoff = 4 * time.Millisecond, 250 * time.
 // Update is an optimistic read-modify-write of several keys. It reads the keys, calls f with their values, and executes
 // the operations that f returns as one transaction, provided that none of the keys has changed. Otherwise it starts
 // again, so f may run several times and should have no side effects. After a minute of conflicts, or when ctx is done,
-// Update returns the last *CheckError.
+// Update returns the last *CheckError, if there was one.
 //
 // List every key that f reads. Any other key is absent from values, so it looks missing even if it exists. After
 // ErrUnknown, calling Update again could apply the change twice.
@@ -35,29 +35,49 @@ func (c *Client) Update(ctx context.Context, keys []string, f func(values map[st
 		return err
 	}
 
+	held := updateTurn{turns: &c.cluster.updates}
+	defer held.end()
+
 	var changes []Op
-	try := func(endTurn func()) (conflict bool, err error) {
-		defer endTurn()
-		return c.tryUpdate(ctx, keys, func(values map[string]Value) (_ []Op, err error) {
+	var isSlow bool // the last call of f took longer than a turn lasts
+	try := func(mayDefer bool) (conflict bool, err error) {
+		start := time.Now()
+		conflict, err = c.tryUpdate(ctx, keys, func(values map[string]Value) (_ []Op, err error) {
+			called := time.Now()
 			changes, err = f(values)
+			isSlow = time.Since(called) >= maxConflictBackoff
+			if err == nil && mayDefer && !isSlow {
+				err = held.turns.deferIfContended(keys, changes)
+			}
 			return changes, err
 		})
+		if time.Since(start) >= maxConflictBackoff {
+			held.end() // queue again, or else the whole backlog would soon retry at once
+		}
+		return conflict, err
 	}
 
 	w := newWaiter(ctx, retryTimeout)
-	conflict, err := try(func() {})
+	conflict, err := try(true)
 	if !conflict {
 		return err
 	}
 
 	waitCtx, cancel := context.WithDeadline(ctx, w.since.Add(retryTimeout))
 	defer cancel()
+	if deferred, ok := err.(deferral); ok {
+		_ = held.await(waitCtx, deferred.key, w) // without a turn, the attempt still gives the call an outcome
+		conflict, err = try(false)
+	}
 	for backoff := minConflictBackoff; conflict && notify.Sleep(waitCtx, rand.N(backoff)); backoff = min(2*backoff, maxConflictBackoff) {
-		endTurn, waitErr := c.cluster.updates.await(waitCtx, contendedKey(err, changes), w)
-		if waitErr != nil {
+		key := contendedKey(err, changes)
+		if isSlow && key != "" { // no turn can protect a slow Update, so those queue apart and hold up no others
+			key = "slow " + key
+		}
+		if held.await(waitCtx, key, w) != nil {
 			break
 		}
-		conflict, err = try(endTurn)
+		conflict, err = try(false)
 	}
 	return err
 }
@@ -66,13 +86,15 @@ func (c *Client) Update(ctx context.Context, keys []string, f func(values map[st
 // only read a key do not conflict with each other.
 func contendedKey(conflict error, changes []Op) string {
 	failed, ok := errors.AsType[*CheckError](conflict)
-	if ok && slices.ContainsFunc(changes, func(o Op) bool { return o.Key == failed.Key && o.Op != "check" && o.Op != "get" }) {
+	if ok && slices.ContainsFunc(changes, func(o Op) bool { return o.Key == failed.Key && modifies(o) }) {
 		return failed.Key
 	}
 	return ""
 }
 
-// tryUpdate makes one attempt, and reports whether it has failed because a key was changed.
+func modifies(o Op) bool { return o.Op != "check" && o.Op != "get" }
+
+// tryUpdate makes one attempt, and reports whether it has failed because a key was changed or f returned a deferral.
 func (c *Client) tryUpdate(ctx context.Context, keys []string, f func(map[string]Value) ([]record.Operation, error)) (conflict bool, err error) {
 	read, err := c.readAll(ctx, keys)
 	if err != nil {
@@ -80,6 +102,9 @@ func (c *Client) tryUpdate(ctx context.Context, keys []string, f func(map[string
 	}
 
 	changes, err := f(maps.Clone(read))
+	if _, ok := err.(deferral); ok {
+		return true, err
+	}
 	if err == nil {
 		if err := checkChanges(changes, read); err != nil {
 			return false, err

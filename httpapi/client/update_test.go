@@ -2,6 +2,8 @@ package client_test
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -117,4 +119,122 @@ func TestRetriesOfUpdatesOverlapIfTheyAreSlowOrOnlyRead(t *testing.T) {
 			callers.Wait()
 		})
 	}
+}
+
+// contend runs a function in several goroutines for some time, and returns the duration of its slowest call.
+func contend(workers int, d time.Duration, update func()) time.Duration {
+	slowest := make([]time.Duration, workers)
+	end := time.Now().Add(d)
+	var callers sync.WaitGroup
+	for i := range workers {
+		callers.Go(func() {
+			for start := time.Now(); start.Before(end); start = time.Now() {
+				update()
+				slowest[i] = max(slowest[i], time.Since(start))
+			}
+		})
+	}
+	callers.Wait()
+	return slices.Max(slowest)
+}
+
+func TestNewUpdatesDoNotStarveThoseThatRetry(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		const workers, attempt = 8, 22 * time.Millisecond
+		c := clientOfVersionedKey(t)
+		work := func(int) { time.Sleep(20 * time.Millisecond) }
+
+		slowest := contend(workers, 2*time.Second, func() { updateKey(t, c, work, deleteKey) })
+
+		if limit := 2 * workers * attempt; slowest > limit {
+			t.Errorf("the slowest update took %v, want at most %v", slowest, limit)
+		}
+	})
+}
+
+func TestUpdateKeepsItsTurnAfterAnotherConflict(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		c := clientOfVersionedKey(t)
+		var later sync.WaitGroup
+		var isDone atomic.Bool
+
+		updateKey(t, c, func(attempt int) {
+			if attempt == 2 {
+				later.Go(func() {
+					updateKey(t, c, func(int) {}, deleteKey)
+					isDone.Store(true)
+				})
+			}
+			if attempt <= 2 {
+				_, err := c.Atomic(t.Context(), []client.Op{deleteKey})
+				mustSucceed(t, err)
+			}
+			time.Sleep(20 * time.Millisecond)
+			if isDone.Load() {
+				t.Errorf("a later update has overtaken attempt %d", attempt)
+			}
+		}, deleteKey)
+		later.Wait()
+	})
+}
+
+func TestSlowUpdatesDoNotHoldUpQuickOnes(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		c := clientOfVersionedKey(t)
+		var slow sync.WaitGroup
+		for range 5 {
+			slow.Go(func() { updateKey(t, c, func(int) { time.Sleep(time.Second) }, deleteKey) })
+		}
+		time.Sleep(1100 * time.Millisecond)
+
+		if took := contend(1, time.Millisecond, func() { updateKey(t, c, func(int) {}, deleteKey) }); took > 10*time.Millisecond {
+			t.Errorf("a quick update took %v beside slow ones", took)
+		}
+		slow.Wait()
+	})
+}
+
+func TestUpdateInsideUpdateOfSameKeyWaitsOnlyForTheTurnToExpire(t *testing.T) {
+	for timeout, want := range map[time.Duration]error{time.Second: nil, 50 * time.Millisecond: client.ErrNotDone} {
+		simulated(t, func(t *testing.T) {
+			c := clientOfVersionedKey(t)
+			updateKey(t, c, func(attempt int) {
+				if attempt == 1 {
+					updateKey(t, c, func(int) {}, deleteKey)
+				}
+				if attempt != 2 {
+					return
+				}
+
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				err := c.Update(ctx, []string{"k"}, func(map[string]client.Value) ([]client.Op, error) { return []client.Op{deleteKey}, nil })
+				if !errors.Is(err, want) {
+					t.Errorf("with a timeout of %v, the inner update returned %v, want %v", timeout, err, want)
+				}
+			}, deleteKey)
+		})
+	}
+}
+
+func TestBacklogOfSlowUpdatesDoesNotRetryAllAtOnce(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		const updates = 30
+		c := clientOfVersionedKey(t)
+
+		var attempts atomic.Int32
+		work := func(int) {
+			attempts.Add(1)
+			time.Sleep(400 * time.Millisecond)
+		}
+		var callers sync.WaitGroup
+		for range updates {
+			callers.Go(func() { updateKey(t, c, work, deleteKey) })
+		}
+		callers.Wait()
+
+		if got := attempts.Load(); got > 4*updates {
+			t.Errorf("%d slow updates took %d attempts", updates, got)
+		}
+	})
 }

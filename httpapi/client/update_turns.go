@@ -2,12 +2,14 @@ package client
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 )
 
 // updateTurns makes the Updates that conflict on a key retry one at a time. Of several concurrent attempts only one can
 // succeed. So without turns, the cost of each success would grow with the backlog, and the backlog would never drain.
+// New Updates of the key queue too, or else they would keep defeating the Update whose turn it is.
 type updateTurns struct {
 	mu    sync.Mutex
 	byKey map[string]*keyTurns
@@ -18,29 +20,68 @@ type keyTurns struct {
 	updates int // how many hold or await the gate; guarded by updateTurns.mu
 }
 
-// await waits for an Update's turn on key, unless key is empty. The caller must call endTurn. A turn also ends after
-// maxConflictBackoff, because its Update may be waiting for another key, or inside the application's function.
-func (u *updateTurns) await(ctx context.Context, key string, w *waiter) (endTurn func(), err error) {
+// deferral ends an Update's first attempt before the commit, because other Updates are taking turns at key.
+type deferral struct{ key string }
+
+func (d deferral) Error() string { return "other updates are waiting for " + d.key }
+
+// deferIfContended returns a deferral if changes modify a key that was read, and at which Updates are taking turns.
+func (u *updateTurns) deferIfContended(read []string, changes []Op) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, o := range changes {
+		if u.byKey[o.Key] != nil && modifies(o) && slices.Contains(read, o.Key) {
+			return deferral{o.Key}
+		}
+	}
+	return nil
+}
+
+// updateTurn is one Update's turn at a key. It expires after maxConflictBackoff, because the Update may be waiting for
+// another key, or inside the application's function.
+type updateTurn struct {
+	turns   *updateTurns
+	key     string // empty if the Update has no turn
+	release func() // may be called after the turn has expired
+}
+
+// await does nothing if the turn is for key, even if it has expired. Otherwise it ends the turn, and waits for one at key,
+// unless key is empty. The caller must call end.
+func (t *updateTurn) await(ctx context.Context, key string, w *waiter) error {
+	if key == t.key {
+		return nil
+	}
+	t.end()
 	if key == "" {
-		return func() {}, nil
+		return nil
 	}
 
+	u := t.turns
 	turns := u.add(key, 1)
 	if err := turns.enter(ctx, w); err != nil {
 		u.add(key, -1)
-		return nil, err
+		return err
 	}
 
 	leave := func() {
 		turns.leave()
 		u.add(key, -1)
 	}
+	t.key = key
 	expiry := time.AfterFunc(maxConflictBackoff, leave)
-	return func() {
+	t.release = func() {
 		if expiry.Stop() {
 			leave()
 		}
-	}, nil
+	}
+	return nil
+}
+
+func (t *updateTurn) end() {
+	if t.key != "" {
+		t.release()
+		t.key = ""
+	}
 }
 
 func (u *updateTurns) add(key string, updates int) *keyTurns {

@@ -11,6 +11,8 @@ import { after, hungAfter, now, sleep } from "./waiting.js"
 /** @import { Changes, Op, Record } from "./records.js" */
 /** @import { Table } from "./table.js" */
 
+/** @typedef {(records: Map<string, Record | null>) => Changes | Promise<Changes>} Change */
+
 /** One call of Table.update: optimistic concurrency control. */
 class Update {
 	#table
@@ -21,6 +23,15 @@ class Update {
 	#read = new Map()
 	/** @type {Op[]} */
 	#changes = [] // from the last call of the function that has returned
+	/** @type {string[]} */
+	#written = [] // the keys that were read, and that #changes modifies
+	#until = Infinity
+	#backoff = 0.004 // most seconds of the next pause
+	/** @type {CheckFailed | undefined} */
+	#conflict // the latest
+	#took = 0 // seconds of the last attempt that conflicted
+	#isSlow = false // The last call of the function took longer than a turn lasts.
+	#isDone = false
 
 	/**
 	 * @param {Table} table
@@ -37,22 +48,81 @@ class Update {
 
 	/**
 	 * Makes attempts until one has no conflict, or the table's timeout is over.
-	 * @param {(records: Map<string, Record | null>) => Changes | Promise<Changes>} change
+	 * @param {Change} change
 	 * @param {RetryTurns} turns
 	 */
 	async run(change, turns) {
-		const until = now() + this.#nodes.timeout
-		let conflict = await this.#attempt(change)
+		this.#until = now() + this.#nodes.timeout
+		let key = await this.#step(change, turns)
+		while (!this.#isDone) key = await (key === undefined ? this.#step(change) : this.#stepsInTurn(change, turns, key))
+	}
 
-		for (let backoff = 0.004; conflict; backoff = Math.min(2 * backoff, 0.25)) {
-			if (now() > until) throw conflict
-			await sleep(Math.random() * backoff, this.#signal)
+	/**
+	 * Waits for a turn at a key, and then retries conflicts on that key without queueing again. An attempt that outlasts a turn
+	 * does queue again, or else the whole backlog would soon retry at once.
+	 * @param {Change} change
+	 * @param {RetryTurns} turns
+	 * @param {string} key
+	 */
+	async #stepsInTurn(change, turns, key) {
+		const endTurn = await turns.take(key, this.#until, this.#signal)
+		if (!endTurn && this.#conflict) throw this.#conflict
 
-			// Updates that only read the changed key do not conflict with each other.
-			const endTurn = this.#writes(conflict.key) ? await turns.take(conflict.key, until, this.#signal) : () => {}
-			if (!endTurn) throw conflict
-			conflict = await this.#attempt(change).finally(endTurn)
+		try {
+			let nextKey = await this.#step(change)
+			while (nextKey === key && this.#took < hungAfter) nextKey = await this.#step(change)
+			return nextKey
+		} finally {
+			endTurn?.()
 		}
+	}
+
+	/**
+	 * Makes one attempt. Returns the key at which the next attempt must take its turn, if any.
+	 * @param {Change} change
+	 * @param {RetryTurns} [deferTo] If it has a turn taken at a key that the attempt writes, the attempt does not commit.
+	 */
+	async #step(change, deferTo) {
+		const begun = now()
+		let conflict = await this.#prepare(change)
+		const contended = this.#isSlow ? undefined : this.#written.find(key => deferTo?.isTaken(key))
+		if (contended !== undefined) return contended
+
+		conflict ??= await this.#commitChanges()
+		if (!conflict) {
+			this.#isDone = true
+			return undefined
+		}
+		if (now() > this.#until) throw conflict
+
+		this.#conflict = conflict
+		this.#took = now() - begun
+		await sleep(Math.random() * this.#backoff, this.#signal)
+		this.#backoff = Math.min(2 * this.#backoff, 0.25)
+		if (!this.#written.includes(conflict.key)) return undefined // Readers do not exclude each other.
+		// No turn can protect a slow update. So slow updates have a queue of their own, and hold up no others.
+		return this.#isSlow ? `slow ${conflict.key}` : conflict.key
+	}
+
+	/**
+	 * Reads the keys and calls the caller's function. Returns the conflict, if one has made that function fail.
+	 * @param {Change} change
+	 */
+	async #prepare(change) {
+		const gets = linesRequest("/db", this.#keys.map(key => ({ op: "get", key })), this.#signal)
+		const lines = this.#keys.length > 0 ? (await this.#nodes.send(gets)).lines : []
+		this.#read = new Map(this.#keys.map((key, i) => [key, foundOf(key, lines[i])]))
+
+		const begun = now()
+		try {
+			this.#changes = operationsOf(await change(withProperties(this.#read)), this.#read)
+		} catch (error) {
+			return this.#throwUnlessStale(error)
+		}
+
+		this.#isSlow = now() - begun >= hungAfter
+		this.#written = this.#keys.filter(key => this.#writes(key))
+		return undefined
 	}
 
 	/** @param {string} key */
@@ -60,21 +130,8 @@ class Update {
 		return this.#changes.some(change => change.key === key && change.op !== "get" && change.op !== "check")
 	}
 
-	/**
-	 * Returns the conflict, if a key was changed meanwhile.
-	 * @param {(records: Map<string, Record | null>) => Changes | Promise<Changes>} change
-	 */
-	async #attempt(change) {
-		const gets = linesRequest("/db", this.#keys.map(key => ({ op: "get", key })), this.#signal)
-		const lines = this.#keys.length > 0 ? (await this.#nodes.send(gets)).lines : []
-		this.#read = new Map(this.#keys.map((key, i) => [key, foundOf(key, lines[i])]))
-
-		try {
-			this.#changes = operationsOf(await change(withProperties(this.#read)), this.#read)
-		} catch (error) {
-			return this.#throwUnlessStale(error)
-		}
-
+	/** Returns the conflict, if a key was changed meanwhile. */
+	async #commitChanges() {
 		const failed = await this.#commit(this.#changes)
 		if (!failed || (this.#read.has(failed.key) && failed.version !== this.#read.get(failed.key)?.version)) return failed
 		return this.#throwUnlessStale(failed) // a bound or condition of the caller
@@ -113,11 +170,17 @@ class Update {
 
 /**
  * Lets a table's updates retry one at a time for each contended key. Only one of them could succeed anyway. If a backlog retried
- * all at once, the failed attempts would use up the capacity, and the backlog would never shrink.
+ * all at once, the failed attempts would use up the capacity, and the backlog would never shrink. New updates of the key queue too,
+ * or else they would keep defeating the update whose turn it is.
  */
 class RetryTurns {
 	/** @type {Map<string, Semaphore>} */
 	#ofKeys = new Map() // only the keys whose turn is taken
+
+	/** @param {string} key */
+	isTaken(key) {
+		return this.#ofKeys.has(key)
+	}
 
 	/**
 	 * Waits for a turn, and returns the function that ends it, or undefined if the time is over first. A turn also ends
