@@ -114,7 +114,8 @@ class Batch {
 		const isSafeToRepeat = part.every(({ operation }) => operation.op === "get")
 		const operations = isSafeToRepeat ? part.map(({ operation }) => operation) : undefined
 
-		const batch = await this.#nodes.send({ method: "POST", path: "/db", headers, body, keys, operations, stream: true, signal: this.#signal })
+		const whole = { method: "POST", path: "/db", headers, body, keys, operations, stream: true, signal: this.#signal }
+		const batch = await this.#nodes.send(whole)
 		this.#started = true
 
 		const lines = []
@@ -123,17 +124,21 @@ class Batch {
 
 		// After a line with "ended", no operation was tried.
 		const rest = lines.at(-1)?.ended ? lines.at(-1) : { status: 0, detail: "no response" }
+		let rejection // of the last line that will be retried
 		for (const [i, { index, operation }] of part.entries()) {
 			const line = lines[i] ?? rest
 			const request = { method: operation.op, path: escapeKey(operation.key) }
 			const answer = new Answer(request, batch.node, line.status ?? 0, bytesOf(line.detail ?? ""), { ...batch, lines: [line] })
-			if (!answer.isSuccess && answer.allowsAnother && now() < until) continue
+			if (!answer.isSuccess && answer.allowsAnother && now() < until) {
+				rejection = answer
+				continue
+			}
 			this.results[index] = answer.isSuccess ? resultOf(operation, line) : answer.error
 			if (this.results[index] instanceof Unknown) this.#unknown.add(operation.key)
 			this.#part.delete(operation.key)
 		}
 
-		if (this.#part.size > 0) await this.#nodes.leave(batch.node, true, this.#signal)
+		if (rejection) await this.#nodes.pauseBatch(whole, rejection, until)
 	}
 }
 

@@ -4,6 +4,7 @@ import assert from "node:assert/strict"
 import { test } from "node:test"
 
 import { Balancer } from "../balancer.js"
+import { Batch } from "../batch.js"
 import { CheckFailed } from "../errors.js"
 import { Nodes } from "../nodes.js"
 import { Queue } from "../queue.js"
@@ -85,7 +86,7 @@ test("lets calls pass stalled requests up to a limit, and ends the others on tim
 		return new Promise(() => setTimeout(() => queue.noteStall(request), 1000))
 	}
 	for (let i = 0; i < 2100; i++) {
-		const request = { method: "POST", path: `/db/${i}` }
+		const request = { method: "GET", path: `/db/${i}` }
 		queue.run(request, 4000, () => hang(request)).catch(() => calls.failed++)
 	}
 
@@ -122,12 +123,33 @@ test("lets other calls pass the batches of a locked key, but not one import anot
 	assert.deepEqual(sent, { locked: 192, other: 10, count: 10, single: 10, import: 182 })
 })
 
-test("opens few further batches when all of them stall", async t => {
+test("keeps at most 256 batches open when all of them stall", async t => {
 	const fireUpTo = fakeTimers(t)
 	const queue = new Queue()
 	const open = new Map()
 	for (let i = 0; i < 2000; i++) {
-		const request = { method: "POST", path: "/db", keys: Array.from({ length: 32 }, (_, line) => `${i}/${line}`) }
+		const request = { method: "POST", path: "/db", keys: [`k${i}`] }
+		void queue.run(request, 4000, () => new Promise(respond => open.set(request, respond)))
+	}
+
+	for (let wave = 0; wave < 3; wave++) {
+		for (let second = 0; second < 10; second++) {
+			for (const request of open.keys()) queue.noteStall(request)
+			await fireUpTo(1)
+		}
+		assert.equal(open.size, 256)
+
+		open.forEach(respond => respond())
+		open.clear()
+	}
+})
+
+test("opens few further batches of gets when all of them stall", async t => {
+	const fireUpTo = fakeTimers(t)
+	const queue = new Queue()
+	const open = new Map()
+	for (let i = 0; i < 2000; i++) {
+		const request = { method: "POST", path: "/db", operations: [{ op: "get" }], keys: Array.from({ length: 32 }, (_, line) => `${i}/${line}`) }
 		void queue.run(request, 4000, () => new Promise(respond => open.set(request, respond)))
 	}
 
@@ -237,6 +259,7 @@ class Load {
 /** Does what AbortSignal.timeout does, in simulated time and at a fraction of the cost. */
 class Deadline extends Set {
 	aborted = false
+	reason = new Error("the deadline has passed")
 
 	constructor(seconds) {
 		super()
@@ -515,3 +538,207 @@ test("skips the updates that cannot finish after their turn", async t => {
 
 	assert.ok((await goodput) >= 18, `${await goodput} of 20 possible updates succeeded in the last second`)
 })
+
+/** Sends calls through Nodes to one simulated node, which rejects the calls for which rejectionOf returns an error code. */
+class Writer {
+	rejectionOf = () => "" // gets the message
+	delayOf = () => 0.002 // seconds
+	sent = 0
+	open = 0
+	mostOpen = 0
+	nodes
+
+	constructor(timeout) {
+		this.nodes = new Nodes(Object.assign(new Balancer(["a"], this.#respond.bind(this)), { isDueToSpread: () => false }), "", timeout)
+	}
+
+	/** Resolves to "done", or to the name of the error. */
+	send(request) {
+		return this.nodes.send(request).then(() => "done", error => error.name)
+	}
+
+	/** Resolves to the distinct outcomes of puts that start at once. */
+	async put(count, keys = count, signal = undefined) {
+		const put = (_, i) => this.send({ method: "POST", path: `/db/k${i % keys}`, signal })
+		return new Set(await Promise.all(Array.from({ length: count }, put)))
+	}
+
+	async #respond(node, message, control) {
+		const headers = new Map([["DHT-Cluster", "c"], ["DHT-Served-By", node]])
+		if (!message.path.startsWith("/db")) return { status: 200, headers, read: async () => undefined }
+
+		this.sent++
+		this.mostOpen = Math.max(this.mostOpen, ++this.open)
+		await new Promise((respond, fail) => {
+			setTimeout(respond, this.delayOf() * 1000)
+			control.onAbort(() => fail(control.reason))
+		}).finally(() => this.open--)
+
+		const code = this.rejectionOf(message)
+		if (message.path !== "/db") return { status: code ? 503 : 200, headers: headers.set("DHT-Error", code), read: async () => undefined }
+		const body = [new TextEncoder().encode(`{"status": ${code ? 503 : 200}, "code": "${code}", "etag": "1"}\n`)]
+		return { status: 200, headers, read: async () => body.pop() }
+	}
+}
+
+for (const [keys, mostOpen] of [[2400, 256], [100, 512]]) {
+	test(`ends no put of ${keys} keys as Unknown on a slow link`, async t => {
+		const advance = simulateTime(t)
+		let idleAt = 0
+		const writer = Object.assign(new Writer(10), { delayOf: () => (idleAt = Math.max(idleAt, now()) + 1.2 / 256) - now() })
+		const outcomes = writer.put(2400, keys)
+		await advance(13)
+
+		assert.deepEqual([(await outcomes).has("Unknown"), writer.mostOpen], [false, mostOpen])
+	})
+}
+
+test("sends more puts at once if the node is slow, but the timeout leaves time for that", async t => {
+	const advance = simulateTime(t)
+	const outcomes = Object.assign(new Writer(60), { delayOf: () => 2 }).put(10_000)
+	await advance(60)
+
+	assert.deepEqual(await outcomes, new Set(["done"]))
+})
+
+for (const keys of [10, 1000]) {
+	test(`retries rejected puts of ${keys} keys five times a second per place, and drains them quickly`, async t => {
+		const advance = simulateTime(t)
+		const writer = Object.assign(new Writer(60), { rejectionOf: () => "no_space" })
+		const outcomes = writer.put(1000, keys)
+		await advance(1)
+		writer.sent = 0
+		await advance(1)
+		assert.ok(writer.sent < 256 * 6, `${writer.sent} requests in a second`)
+
+		writer.rejectionOf = () => ""
+		await advance(0.4)
+		assert.deepEqual(await Promise.race([outcomes, "not done"]), new Set(["done"]))
+	})
+}
+
+test("retries batches with rejected lines at a bounded rate", async t => {
+	const advance = simulateTime(t)
+	const writer = Object.assign(new Writer(60), { rejectionOf: () => "no_space" })
+	async function put(_, i) {
+		const batch = new Batch(undefined, writer.nodes)
+		await batch.append({ op: "put", key: `k${i}`, value: "v" })
+		await batch.flush()
+		return batch.results[0]
+	}
+	const results = Promise.all(Array.from({ length: 600 }, put))
+	await advance(1)
+	writer.sent = 0
+	await advance(1)
+	assert.ok(writer.sent < 256 * 6, `${writer.sent} requests in a second`)
+
+	writer.rejectionOf = () => ""
+	await advance(1)
+	assert.deepEqual(new Set(await results), new Set([1]))
+})
+
+test("retries a call at once beside writes that are rejected for another reason, and ends those on time", async t => {
+	const advance = simulateTime(t)
+	const writer = Object.assign(new Writer(2), { rejectionOf: ({ method }) => (method === "POST" ? "no_space" : codes.pop() ?? "") })
+	const codes = ["unavailable"]
+	const [outcomes, aborted] = [writer.put(1000), writer.put(500, 500, new Deadline(1.5))]
+	await advance(1)
+
+	const read = writer.send({ method: "GET", path: "/db/k0" })
+	await advance(0.31)
+	assert.equal(await Promise.race([read, "not done"]), "done")
+
+	await advance(0.2)
+	assert.notEqual(await Promise.race([aborted, "not done"]), "not done")
+	await advance(0.8)
+	assert.deepEqual(await Promise.race([outcomes, "not done"]), new Set(["TableError"]))
+})
+
+/** Runs updates of one key at a simulated node that is 10 ms away. */
+class Updater {
+	version = 1
+	#turns = new RetryTurns()
+
+	/** Resolves to the seconds that the update took. */
+	async update(during = () => {}, timeout = 60) {
+		const begun = now()
+		const read = () => ({ lines: [{ status: 200, value: "", etag: `${this.version}` }] })
+		const commit = ([{ version }]) => {
+			if (version !== this.version) throw Object.assign(new CheckFailed(""), { key: "k", version: this.version })
+			this.version++
+		}
+		const remote = run => argument => sleep(0.01).then(() => run(argument)).finally(() => sleep(0.01))
+		const change = async () => ({ k: (await during()) ?? "v" })
+		await new Update({ atomic: remote(commit) }, { timeout, send: remote(read) }, ["k"]).run(change, this.#turns)
+		return now() - begun
+	}
+}
+
+test("lets no new updates starve those that retry", async t => {
+	const advance = simulateTime(t)
+	const updater = new Updater()
+	const durations = []
+	async function work() {
+		while (now() < 3) durations.push(await updater.update())
+	}
+	const pool = Promise.all(Array.from({ length: 8 }, work)) // They need 0.32 s for one update each.
+	await advance(4)
+	await pool
+
+	assert.ok(Math.max(...durations) < 0.6, `the slowest update took ${Math.max(...durations)} s`)
+})
+
+test("lets an update keep its turn after another conflict", async t => {
+	const advance = simulateTime(t)
+	const updater = new Updater()
+	const attempts = []
+	const first = updater.update(() => {
+		if (attempts.push(updater.version) === 2) void updater.update()
+		if (attempts.length <= 2) updater.version++ // as another process would
+		return sleep(0.02)
+	})
+	await advance(1)
+	await first
+
+	assert.deepEqual(attempts, [1, 2, 3])
+})
+
+test("lets no slow updates hold up quick ones", async t => {
+	const advance = simulateTime(t)
+	const updater = new Updater()
+	const slow = Promise.all(Array.from({ length: 5 }, () => updater.update(() => sleep(1))))
+	await advance(1.1)
+
+	const quick = updater.update()
+	await advance(10)
+	await slow
+
+	assert.ok((await quick) < 0.05, `a quick update took ${await quick} s`)
+})
+
+test("does not retry a backlog of slow updates all at once", async t => {
+	const advance = simulateTime(t)
+	const updater = new Updater()
+	let attempts = 0
+	function work() {
+		attempts++
+		return sleep(0.4)
+	}
+	const slow = Promise.all(Array.from({ length: 30 }, () => updater.update(work)))
+	await advance(30)
+	await slow
+
+	assert.ok(attempts < 120, `30 slow updates took ${attempts} attempts`)
+})
+
+for (const timeout of [60, 0.1]) {
+	test(`runs an update with a timeout of ${timeout} s inside an update of the same key`, async t => {
+		const advance = simulateTime(t)
+		const updater = new Updater()
+		const outer = updater.update(() => (updater.version < 3 ? updater.update(undefined, timeout).then(String) : "v"))
+		await advance(1)
+		await outer
+
+		assert.equal(updater.version, 4)
+	})
+}

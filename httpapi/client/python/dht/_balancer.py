@@ -217,13 +217,16 @@ class _Balancer:
         elif not self.is_any_up():
             await self._probe_one(self._failed(), timeout, waiting, is_watch)
 
+    def is_unwell(self) -> bool:
+        """Reports whether the current node is down, suspect or avoided."""
+        return not self.endpoints[self.current].is_well()
+
     async def recheck(self, elapsed: float) -> None:
-        """Looks whether a failed node is back, if the current one is unwell.
+        """Looks whether a failed node is back, for a call that finds the current one unwell.
 
         That delays the call, so it gets a tenth of the time that the call has taken already.
         """
-        if not self.endpoints[self.current].is_well():
-            await self._probe_one(self._failed(), min(max(elapsed, 1) / 10, _PROBE_TIMEOUT))
+        await self._probe_one(self._failed(), min(max(elapsed, 1) / 10, _PROBE_TIMEOUT))
 
     def _failed(self) -> list[_Endpoint]:
         return [self.endpoints[node] for node in self.in_order() if self.endpoints[node].state != "up"]

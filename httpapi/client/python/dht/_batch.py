@@ -127,22 +127,24 @@ class _Batch:
 
         # After a line with "ended", no operation was tried.
         rest = lines[-1] if was_cut_short else {"status": 0, "detail": "no response"}
+        code = ""  # of the last line that will be retried
         for (index, operation, _), line in zip(list(self._part.values()),
                                                itertools.chain(lines, itertools.repeat(rest))):
             if 200 <= line.get("status", 0) < 300:
                 self._results[index] = _result(operation, line)
             else:
                 answer = batch.of_line(line)
-                request = _Request(operation.kind, _path(operation.key))
-                if answer.allows_another(request) and time.monotonic() < until:
+                single = _Request(operation.kind, _path(operation.key))
+                if answer.allows_another(single) and time.monotonic() < until:
+                    code = answer.code()
                     continue
-                error = self._results[index] = answer.error(request)
+                error = self._results[index] = answer.error(single)
                 if isinstance(error, Unknown):
                     self._unknown.add(operation.key)
             del self._part[operation.key]
 
         if self._part:
-            await self._nodes.leave(batch.node)
+            await self._nodes.pause_batch(request, batch.node, code)
 
 
 def _skipped(reason: str) -> TableError:

@@ -180,8 +180,8 @@ class _Exchange:
             await self._fill(timeout)
 
         headers = self.headers
-        for name, text in _HEADER.findall(head):
-            headers.setdefault(name.lower(), text.strip(" \t\r"))  # The first of a name counts.
+        for name, text in reversed(_HEADER.findall(head)):  # The first of a name counts.
+            headers[name.lower()] = text.strip(" \t\r")
 
         if method != "HEAD" and self.status not in _WITHOUT_BODY:
             self._is_chunked = headers.get("transfer-encoding", "").lower() == "chunked"
