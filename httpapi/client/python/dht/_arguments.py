@@ -157,6 +157,14 @@ def _if_match(version: object) -> str:
     return _header("version", text if text == "*" or text.endswith('"') else f'"{text}"')
 
 
+def _version_seen(seen: object) -> str:
+    """Returns the header If-None-Match for wait."""
+    if not hasattr(seen, "version"):
+        raise TypeError(f"seen is of type {type(seen).__name__}: "
+                        "give the Record that read or wait returned, or None")
+    return _if_match(seen.version or 0)
+
+
 def _bytes(value: object) -> bytes:
     if isinstance(value, str):
         return value.encode()

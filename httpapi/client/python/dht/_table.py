@@ -17,7 +17,7 @@ from typing import Any, Literal, Optional, TypeVar, Union, overload
 from urllib.parse import urlencode
 
 from ._arguments import (_Operation, _checked, _checked_put, _deadline, _header, _idempotency_key, _if_match,
-                         _limit, _path, _query, _seconds, _setting, _trimmed, _wait)
+                         _limit, _path, _query, _seconds, _setting, _trimmed, _version_seen, _wait)
 from ._batch import _Batch
 from ._errors import ConditionFailed, TableError, Unknown
 from ._lines import _NDJSON, _key_or_prefix, _line, _record, _result
@@ -464,7 +464,7 @@ class AsyncTable:
                    timeout: Optional[_Time] = None) -> Optional[Record]:
         """See Table.wait."""
         until = _deadline("timeout", timeout)
-        headers = {} if seen is None else {"If-None-Match": _if_match(seen.version or 0)}
+        headers = {} if seen is None else {"If-None-Match": _version_seen(seen)}
 
         while True:
             begun = time.monotonic()

@@ -58,6 +58,12 @@ class TableTest(unittest.TestCase):
         with self.assertRaisesRegex(TypeError, "dht.Op"):
             self.table.atomic([{"op": "put", "key": self.key, "value": "v"}])
 
+    def test_wait_says_what_to_pass_instead_of_a_lock_holder(self) -> None:
+        with self.table.lock(self.key) as lock:
+            for seen in self.table.lock_holder(self.key), lock, self.table.get(self.key), lock.token:
+                with self.assertRaisesRegex(TypeError, "give the Record that read or wait returned"):
+                    self.table.wait(self.key, seen)
+
     def test_is_pickled_with_open_connections(self):
         self.table[self.key] = b"v"
         self.assertEqual(pickle.loads(pickle.dumps(self.table))[self.key], b"v")
