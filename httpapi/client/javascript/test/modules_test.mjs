@@ -570,7 +570,7 @@ class Writer {
 		this.sent++
 		this.mostOpen = Math.max(this.mostOpen, ++this.open)
 		await new Promise((respond, fail) => {
-			setTimeout(respond, this.delayOf() * 1000)
+			setTimeout(respond, this.delayOf(message) * 1000)
 			control.onAbort(() => fail(control.reason))
 		}).finally(() => this.open--)
 
@@ -597,6 +597,16 @@ test("sends more puts at once if the node is slow, but the timeout leaves time f
 	const advance = simulateTime(t)
 	const outcomes = Object.assign(new Writer(60), { delayOf: () => 2 }).put(10_000)
 	await advance(60)
+
+	assert.deepEqual(await outcomes, new Set(["done"]))
+})
+
+test("sends more puts at once to a far node although a write waits for a locked key", async t => {
+	const advance = simulateTime(t)
+	const writer = Object.assign(new Writer(5), { delayOf: ({ path }) => (path === "/db/locked" ? 60 : 0.3) })
+	void writer.send({ method: "POST", path: "/db/locked" })
+	const outcomes = writer.put(5000)
+	await advance(6)
 
 	assert.deepEqual(await outcomes, new Set(["done"]))
 })
