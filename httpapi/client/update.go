@@ -40,6 +40,7 @@ func (c *Client) Update(ctx context.Context, keys []string, f func(values map[st
 
 	var changes []Op
 	var isSlow bool // the last call of f took longer than a turn lasts
+	maxBackoff := maxConflictBackoff
 	try := func(mayDefer bool) (conflict bool, err error) {
 		start := time.Now()
 		conflict, err = c.tryUpdate(ctx, keys, func(values map[string]Value) (_ []Op, err error) {
@@ -51,8 +52,14 @@ func (c *Client) Update(ctx context.Context, keys []string, f func(values map[st
 			}
 			return changes, err
 		})
-		if time.Since(start) >= maxConflictBackoff {
+
+		took := time.Since(start)
+		if took >= maxConflictBackoff {
 			held.end() // queue again, or else the whole backlog would soon retry at once
+		}
+		maxBackoff = maxConflictBackoff
+		if held.hasWaiters() { // a long pause would hold them all up
+			maxBackoff = min(max(2*took, minConflictBackoff), maxConflictBackoff)
 		}
 		return conflict, err
 	}
@@ -69,7 +76,7 @@ func (c *Client) Update(ctx context.Context, keys []string, f func(values map[st
 		_ = held.await(waitCtx, deferred.key, w) // without a turn, the attempt still gives the call an outcome
 		conflict, err = try(false)
 	}
-	for backoff := minConflictBackoff; conflict && notify.Sleep(waitCtx, rand.N(backoff)); backoff = min(2*backoff, maxConflictBackoff) {
+	for backoff := minConflictBackoff; conflict && notify.Sleep(waitCtx, rand.N(backoff)); backoff = min(2*backoff, maxBackoff) {
 		key := contendedKey(err, changes)
 		if isSlow && key != "" { // no turn can protect a slow Update, so those queue apart and hold up no others
 			key = "slow " + key

@@ -178,6 +178,29 @@ func TestUpdateKeepsItsTurnAfterAnotherConflict(t *testing.T) {
 	})
 }
 
+func TestUpdatePausesOnlyBrieflyWhileOthersWaitForItsTurn(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		c := clientOfVersionedKey(t)
+		var later sync.WaitGroup
+		var took time.Duration
+
+		updateKey(t, c, func(attempt int) {
+			if attempt == 2 {
+				later.Go(func() { took = contend(1, time.Millisecond, func() { updateKey(t, c, func(int) {}, deleteKey) }) })
+			}
+			if attempt <= 9 {
+				_, err := c.Atomic(t.Context(), []client.Op{deleteKey})
+				mustSucceed(t, err)
+			}
+		}, deleteKey)
+		later.Wait()
+
+		if took > 120*time.Millisecond {
+			t.Errorf("the later update took %v", took)
+		}
+	})
+}
+
 func TestSlowUpdatesDoNotHoldUpQuickOnes(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		c := clientOfVersionedKey(t)

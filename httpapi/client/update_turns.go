@@ -77,6 +77,14 @@ func (t *updateTurn) await(ctx context.Context, key string, w *waiter) error {
 	return nil
 }
 
+// hasWaiters reports whether the Update has a turn at a key that other Updates need too.
+func (t *updateTurn) hasWaiters() bool {
+	t.turns.mu.Lock()
+	defer t.turns.mu.Unlock()
+	turns := t.turns.byKey[t.key]
+	return turns != nil && turns.updates > 1
+}
+
 func (t *updateTurn) end() {
 	if t.key != "" {
 		t.release()

@@ -70,7 +70,10 @@ class Update {
 
 		try {
 			let nextKey = await this.#step(change)
-			while (nextKey === key && this.#took < hungAfter) nextKey = await this.#step(change)
+			while (nextKey === key && this.#took < hungAfter) {
+				if (turns.hasWaiters(key)) this.#backoff = Math.min(this.#backoff, 2 * this.#took) // A long pause would hold them all up.
+				nextKey = await this.#step(change)
+			}
 			return nextKey
 		} finally {
 			endTurn?.()
@@ -180,6 +183,11 @@ class RetryTurns {
 	/** @param {string} key */
 	isTaken(key) {
 		return this.#ofKeys.has(key)
+	}
+
+	/** @param {string} key */
+	hasWaiters(key) {
+		return this.#ofKeys.get(key)?.hasWaiters ?? false
 	}
 
 	/**

@@ -664,8 +664,9 @@ test("retries a call at once beside writes that are rejected for another reason,
 	assert.deepEqual(await Promise.race([outcomes, "not done"]), new Set(["TableError"]))
 })
 
-/** Runs updates of one key at a simulated node that is 10 ms away. */
+/** Runs updates of one key at a simulated node. */
 class Updater {
+	distance = 0.01 // seconds
 	version = 1
 	#turns = new RetryTurns()
 
@@ -677,7 +678,7 @@ class Updater {
 			if (version !== this.version) throw Object.assign(new CheckFailed(""), { key: "k", version: this.version })
 			this.version++
 		}
-		const remote = run => argument => sleep(0.01).then(() => run(argument)).finally(() => sleep(0.01))
+		const remote = run => argument => sleep(this.distance).then(() => run(argument)).finally(() => sleep(this.distance))
 		const change = async () => ({ k: (await during()) ?? "v" })
 		await new Update({ atomic: remote(commit) }, { timeout, send: remote(read) }, ["k"]).run(change, this.#turns)
 		return now() - begun
@@ -711,6 +712,21 @@ test("lets an update keep its turn after another conflict", async t => {
 	await first
 
 	assert.deepEqual(attempts, [1, 2, 3])
+})
+
+test("pauses an update only briefly while others wait for its turn", async t => {
+	const advance = simulateTime(t)
+	const updater = Object.assign(new Updater(), { distance: 0.001 })
+	let attempts = 0
+	let later
+	const first = updater.update(() => {
+		if (++attempts === 2) later = updater.update()
+		if (attempts <= 9) updater.version++ // as another process would
+	})
+	await advance(2)
+	await first
+
+	assert.ok((await later) < 0.15, `the later update took ${await later} s`)
 })
 
 test("lets no slow updates hold up quick ones", async t => {
