@@ -34,7 +34,8 @@ function connectTLS(options) {
 	const socket = tls.connect(options)
 	if (options.cert) certificates.set(socket, options.cert)
 	return socket.on("error", (/** @type {NodeJS.ErrnoException} */ error) => {
-		if (error.code?.endsWith("ALERT_CERTIFICATE_EXPIRED")) {
+		// An aborted call destroys its socket with the abort reason, and the code of a DOMException is a number.
+		if (String(error.code).endsWith("ALERT_CERTIFICATE_EXPIRED")) {
 			error.message = "the client certificate has expired: renew the files in DHT_CERT and DHT_KEY"
 		}
 	})

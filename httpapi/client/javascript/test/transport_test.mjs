@@ -226,6 +226,21 @@ test("shows a renewed certificate on its next connection", patience, async t => 
 	assert.equal(sockets.length, 2)
 })
 
+// The socket is destroyed with the abort reason, whose code is a number.
+test("survives a call that is aborted during a TLS handshake", patience, async t => {
+	const silent = net.createServer()
+	t.after(() => silent.close())
+	await once(silent.listen(0, "127.0.0.1"), "listening")
+	const { connectTLS } = await import("../tlsfiles.js")
+	const socket = connectTLS({ host: "127.0.0.1", port: silent.address().port })
+	const [accepted] = await once(silent, "connection")
+	t.after(() => accepted.destroy())
+
+	socket.destroy(AbortSignal.abort().reason)
+
+	assert.equal((await once(socket, "error"))[0].name, "AbortError")
+})
+
 test("parses DHT_CA only once for many connections", patience, async t => {
 	const file = name => `${process.env.CERTIFICATES}/${name}`
 	process.env.DHT_CA = file("ca.crt")
