@@ -117,7 +117,10 @@ func (a *attempt) send() (*http.Response, error) {
 	if err != nil {
 		isRefused := a.ctx.Err() == nil && isExpiryAlert(err)
 		if isRefused && hasExpired(pool.transports().config) { // otherwise the node's clock is wrong, so try another node
-			err = invalidRequest{errExpired}
+			err = errExpired
+			if a.token == "" { // a token still works on the open connections, so a retry may succeed
+				err = invalidRequest{err}
+			}
 		}
 		return nil, call.fail(err, a.sent.Load() && !isRefused)
 	}

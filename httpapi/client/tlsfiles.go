@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -28,6 +29,7 @@ type tlsFiles struct {
 	checkedAt time.Time
 	texts     map[string][]byte // the contents that were last parsed, valid or not
 	config    *tls.Config       // from the last valid contents; nil if there were none
+	next      *tls.Config       // replaces config once its certificate is valid; may be nil
 	err       error             // why the last load failed
 }
 
@@ -42,11 +44,21 @@ func openTLSFiles() *tlsFiles {
 	f.load()
 
 	for variable, path := range f.paths {
-		if absolute, err := filepath.Abs(path); err == nil { // the program may change its directory
-			f.paths[variable] = absolute
-		}
+		f.paths[variable] = absolutePath(path) // the program may change its directory
 	}
 	return f
+}
+
+// absolutePath is like filepath.Abs, but keeps "..", which leads elsewhere after a symbolic link, except on Windows.
+func absolutePath(path string) string {
+	if runtime.GOOS == "windows" {
+		absolute, _ := filepath.Abs(path) // if it fails, the files are not read again
+		return absolute
+	}
+	if dir, err := os.Getwd(); err == nil && !filepath.IsAbs(path) {
+		return dir + "/" + path
+	}
+	return path
 }
 
 // current returns the latest valid configuration, or nil and the reason. The pointer changes only with the files.
@@ -54,8 +66,14 @@ func (f *tlsFiles) current() (*tls.Config, error) {
 	if len(f.paths) > 0 {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if time.Since(f.checkedAt) >= tlsCheckInterval && f.areRegular() {
-			f.load()
+		if time.Since(f.checkedAt) >= tlsCheckInterval {
+			if f.areRegular() {
+				f.load()
+			}
+			if f.next != nil && !isEarly(f.next) {
+				f.config, f.next = f.next, nil
+			}
+			f.checkedAt = time.Now() // only now, or else every call would wait for a slow file system
 		}
 	}
 	return f.config, f.err
@@ -63,7 +81,6 @@ func (f *tlsFiles) current() (*tls.Config, error) {
 
 // areRegular reports whether the files exist and can be read again. A pipe cannot.
 func (f *tlsFiles) areRegular() bool {
-	f.checkedAt = time.Now()
 	for _, path := range f.paths {
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 			return false
@@ -92,10 +109,14 @@ func (f *tlsFiles) load() {
 
 	f.texts = texts
 	config, err := f.parse()
-	f.err = err
-	// A token still works on a connection whose certificate has expired, but that connection cannot be replaced.
-	if err == nil && (f.config == nil || (isWhole && !hasExpired(config))) {
+	f.err, f.next = err, nil
+	switch {
+	case err != nil:
+	case f.config == nil:
 		f.config = config
+	// A token still works on a connection whose certificate has expired, but that connection cannot be replaced.
+	case isWhole && !hasExpired(config):
+		f.next = config
 	}
 }
 
@@ -122,6 +143,11 @@ func (f *tlsFiles) parse() (*tls.Config, error) {
 func isTruncated(text []byte) bool {
 	lastBlock := text[max(bytes.LastIndex(text, []byte("-----BEGIN")), 0):]
 	return bytes.Count(lastBlock, []byte("-----")) < 4
+}
+
+// isEarly reports whether the certificate is not valid yet, as when its issuer's clock is ahead.
+func isEarly(cfg *tls.Config) bool {
+	return len(cfg.Certificates) > 0 && cfg.Certificates[0].Leaf != nil && time.Now().Before(cfg.Certificates[0].Leaf.NotBefore)
 }
 
 func hasExpired(cfg *tls.Config) bool {

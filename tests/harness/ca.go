@@ -36,12 +36,18 @@ func (ca *CA) File(name string) string { return filepath.Join(ca.Dir, name) }
 // Issue writes a certificate for localhost, and its key. The first one issued is the CA's own, self-signed.
 func (ca *CA) Issue(name string, validity time.Duration) *x509.Certificate {
 	ca.t.Helper()
+	return ca.IssueBetween(name, -time.Hour, validity)
+}
+
+// IssueBetween is Issue for a certificate that is valid between two times, which are relative to now.
+func (ca *CA) IssueBetween(name string, from, until time.Duration) *x509.Certificate {
+	ca.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	Must(ca.t, err)
 
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(validity),
+		NotBefore: time.Now().Add(from), NotAfter: time.Now().Add(until),
 		DNSNames: []string{"localhost"}, IsCA: ca.cert == nil, BasicConstraintsValid: true,
 	}
 	parent := ca.cert

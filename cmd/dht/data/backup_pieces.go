@@ -62,7 +62,6 @@ func (r *repositoryBackup) startFill(ctx context.Context) {
 // keepFilling saves the remaining pieces of a full backup, and retries after errors. It returns early if ctx is done,
 // the repository's lock is lost, or the backup does not match the repository.
 func (r *repositoryBackup) keepFilling(ctx context.Context, c *client.Client, options repository.AddOptions) error {
-	defer c.Close() // after a certificate rotation, c no longer shares r.client's connections
 	for {
 		r.reloadToken(c)
 		err := r.writer.Fill(ctx, c, options)

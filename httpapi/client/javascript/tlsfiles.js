@@ -50,12 +50,12 @@ function hasOldCertificate(socket) {
 	if (!certificate) return false
 
 	if (performance.now() - checkedAt >= checkInterval) {
-		checkedAt = performance.now()
 		try {
 			if (variables.map(pathOf).every(path => !path || statSync(path).isFile())) load() // Reading a pipe again would block.
 		} catch {
 			// The connection works without the files.
 		}
+		checkedAt = performance.now() // The file system may be slow.
 	}
 	const current = loaded?.files.cert ?? certificate
 	return !current.equals(certificate)
@@ -72,6 +72,7 @@ function load() {
 		const files = readFiles()
 		const pem = [files.ca, files.cert, files.key].join("\0")
 		if (previous && (pem === previous.pem || pem === lastPEM)) return previous
+		if (previous && files.cert && !isInDate(files.cert)) return previous
 
 		lastPEM = pem
 		if (previous && !areComplete(files)) return previous
@@ -89,6 +90,12 @@ function load() {
 function areComplete({ ca, cert, key }) {
 	const isWhole = (/** @type {Buffer | undefined} */ text) => !text || /-----END .*-----/.test(String(text).split("-----BEGIN").pop() ?? "")
 	return [ca, cert, key].every(isWhole) && (!cert || !key || new X509Certificate(cert).checkPrivateKey(createPrivateKey(key)))
+}
+
+/** @param {Buffer} cert */
+function isInDate(cert) {
+	const { validFrom, validTo } = new X509Certificate(cert)
+	return Date.parse(validFrom) <= Date.now() && Date.now() <= Date.parse(validTo)
 }
 
 /** @returns {Files} */

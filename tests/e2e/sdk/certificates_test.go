@@ -165,6 +165,8 @@ func TestOnlyUsableFilesReplaceCertificateAndCA(t *testing.T) {
 			ca.Issue(name, time.Hour)
 		}
 	}
+	first.IssueBetween("early", time.Hour, 2*time.Hour)
+	first.IssueBetween("expired", -time.Hour, -time.Minute)
 	oldCert, oldKey, oldCA := first.Read("old.crt"), first.Read("old.key"), first.Read("ca.crt")
 	newCert, newKey, newCA := first.Read("new.crt"), first.Read("new.key"), second.Read("ca.crt")
 	steps := []struct {
@@ -180,6 +182,8 @@ func TestOnlyUsableFilesReplaceCertificateAndCA(t *testing.T) {
 		{"half-written chain", oldCA, slices.Concat(newCert, oldCA[:200]), newKey, first, "old"},
 		{"half-written CA", slices.Concat(newCA, oldCA[:200]), oldCert, oldKey, first, "old"},
 		{"empty CA", []byte{}, oldCert, oldKey, first, "old"},
+		{"not valid yet", oldCA, first.Read("early.crt"), first.Read("early.key"), first, "old"},
+		{"expired", oldCA, first.Read("expired.crt"), first.Read("expired.key"), first, "old"},
 		{"renewed pair", oldCA, newCert, newKey, first, "new"},
 		{"renewed CA", newCA, newCert, newKey, second, "new"},
 		{"removed CA", oldCA, newCert, newKey, second, ""},

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import math
 import os
+import re
 import ssl
 import time
 from collections.abc import Iterator
@@ -32,7 +34,7 @@ class _TLSFiles:
         certificate = _setting("DHT_CERT")
         names = ca, certificate, certificate and _setting("DHT_KEY")
         # The program may change its directory.
-        self.ca, self._certificate, self._key = (name and os.path.abspath(name) for name in names)
+        self.ca, self._certificate, self._key = (name and _absolute(name) for name in names)
         self._loaded: Optional[_LoadedFiles] = None
         self._invalid: list[Optional[bytes]] = []  # the last texts that could not be parsed
         self._checked_at = -math.inf
@@ -62,14 +64,15 @@ class _TLSFiles:
 
         try:
             texts = self._read()
-            if None not in texts and texts not in (self._loaded.texts, self._invalid):
+            is_new = None not in texts and texts not in (self._loaded.texts, self._invalid)
+            if is_new and _is_in_date(texts[1] or b""):
                 try:
                     self._load(texts, password="")  # With None, OpenSSL would prompt for an encrypted key.
                 except ssl.SSLError:
                     self._invalid = texts
         except OSError as error:
             _raise_if_from_signal(error)
-        self._checked_at = now
+        self._checked_at = time.monotonic()  # The file system may be slow.
 
     def _read(self) -> list[Optional[bytes]]:
         return [_read_regular(name) if name else b"" for name in (self.ca, self._certificate, self._key)]
@@ -84,6 +87,27 @@ class _TLSFiles:
 
         loaded = self._loaded = _LoadedFiles(context, texts, ssl.SSLContext)
         return loaded
+
+
+def _absolute(name: str) -> str:
+    """Unlike abspath, it keeps "..", which leads elsewhere after a symbolic link."""
+    return name if os.path.isabs(name) else os.path.join(os.getcwd(), name)
+
+
+def _is_in_date(certificate: bytes) -> bool:
+    """Reports False if a certificate has expired or is not valid yet. The module ssl cannot tell."""
+    body = re.search(rb"-----BEGIN CERTIFICATE-----([^-]*)-", certificate)
+    try:
+        der = base64.b64decode(body[1]) if body else b""
+    except ValueError:
+        return False
+    # The validity is the first pair of times in DER. Years before 2050 have two digits.
+    validity = re.search(rb"\x17\x0d(\d{12})Z(?:\x17\x0d|\x18\x0f)(\d{12}|\d{14})Z", der)
+    if not validity:
+        return True
+    start, end = (text if len(text) == 14 else (b"20" if text < b"50" else b"19") + text
+                  for text in validity.groups())
+    return start <= time.strftime("%Y%m%d%H%M%S", time.gmtime()).encode() <= end
 
 
 def _read_regular(name: str) -> Optional[bytes]:
