@@ -593,6 +593,20 @@ for (const [keys, mostOpen] of [[2400, 256], [100, 512]]) {
 	})
 }
 
+test("ends no put as Unknown on a slow link if the puts arrive steadily", async t => {
+	const advance = simulateTime(t)
+	let idleAt = 0
+	const writer = Object.assign(new Writer(60), { delayOf: () => (idleAt = Math.max(idleAt, now()) + 1 / 12) - now() })
+	const outcomes = []
+	for (let second = 0; second < 38; second++) {
+		for (let i = 0; i < 30; i++) outcomes.push(writer.send({ method: "POST", path: `/db/k${outcomes.length}` }))
+		await advance(1)
+	}
+	await advance(60)
+
+	assert.deepEqual(new Set(await Promise.all(outcomes)), new Set(["done"]))
+})
+
 test("sends more puts at once if the node is slow, but the timeout leaves time for that", async t => {
 	const advance = simulateTime(t)
 	const outcomes = Object.assign(new Writer(60), { delayOf: () => 2 }).put(10_000)

@@ -96,7 +96,7 @@ def _absolute(name: str) -> str:
 
 def _is_in_date(certificate: bytes) -> bool:
     """Reports False if a certificate has expired or is not valid yet. The module ssl cannot tell."""
-    body = re.search(rb"-----BEGIN CERTIFICATE-----([^-]*)-", certificate)
+    body = re.search(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-", certificate)
     try:
         der = base64.b64decode(body[1]) if body else b""
     except ValueError:
