@@ -543,6 +543,7 @@ test("skips the updates that cannot finish after their turn", async t => {
 class Writer {
 	rejectionOf = () => "" // gets the message
 	delayOf = () => 0.002 // seconds
+	body = new Uint8Array(2000) // of each put
 	sent = 0
 	open = 0
 	mostOpen = 0
@@ -559,7 +560,7 @@ class Writer {
 
 	/** Resolves to the distinct outcomes of puts that start at once. */
 	async put(count, keys = count, signal = undefined) {
-		const put = (_, i) => this.send({ method: "POST", path: `/db/k${i % keys}`, signal })
+		const put = (_, i) => this.send({ method: "POST", path: `/db/k${i % keys}`, body: this.body, signal })
 		return new Set(await Promise.all(Array.from({ length: count }, put)))
 	}
 
@@ -599,7 +600,7 @@ test("ends no put as Unknown on a slow link if the puts arrive steadily", async 
 	const writer = Object.assign(new Writer(60), { delayOf: () => (idleAt = Math.max(idleAt, now()) + 1 / 12) - now() })
 	const outcomes = []
 	for (let second = 0; second < 38; second++) {
-		for (let i = 0; i < 30; i++) outcomes.push(writer.send({ method: "POST", path: `/db/k${outcomes.length}` }))
+		for (let i = 0; i < 30; i++) outcomes.push(writer.send({ method: "POST", path: `/db/k${outcomes.length}`, body: writer.body }))
 		await advance(1)
 	}
 	await advance(60)
@@ -615,10 +616,18 @@ test("sends more puts at once if the node is slow, but the timeout leaves time f
 	assert.deepEqual(await outcomes, new Set(["done"]))
 })
 
+test("sends more small puts at once if the node is slow, even with a short timeout", async t => {
+	const advance = simulateTime(t)
+	const outcomes = Object.assign(new Writer(10), { delayOf: () => 1.2, body: new Uint8Array(100) }).put(10_000)
+	await advance(13)
+
+	assert.deepEqual(await outcomes, new Set(["done"]))
+})
+
 test("sends more puts at once to a far node although a write waits for a locked key", async t => {
 	const advance = simulateTime(t)
 	const writer = Object.assign(new Writer(5), { delayOf: ({ path }) => (path === "/db/locked" ? 60 : 0.3) })
-	void writer.send({ method: "POST", path: "/db/locked" })
+	void writer.send({ method: "POST", path: "/db/locked", body: writer.body })
 	const outcomes = writer.put(5000)
 	await advance(6)
 
