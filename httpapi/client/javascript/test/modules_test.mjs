@@ -624,6 +624,51 @@ test("sends more small puts at once if the node is slow, even with a short timeo
 	assert.deepEqual(await outcomes, new Set(["done"]))
 })
 
+test("sends more puts at once to a far node again after a pause", async t => {
+	const advance = simulateTime(t)
+	const resumesAt = now() + 1.2
+	const outcomes = Object.assign(new Writer(10), { delayOf: () => Math.max(0, resumesAt - now()) + 0.3 }).put(12_000)
+	await advance(13)
+
+	assert.deepEqual(await outcomes, new Set(["done"]))
+})
+
+for (const [writes, bytes, keys] of [[300, 2000, 2], [9, 2000, 9], [1000, 100, 100]]) {
+	test(`sends more small puts at once to a far node beside ${writes} writes to ${keys} locked keys`, async t => {
+		const advance = simulateTime(t)
+		const writer = Object.assign(new Writer(10), { delayOf: ({ path }) => (path.startsWith("/db/locked") ? 60 : 0.3) })
+		const locked = { method: "POST", body: new Uint8Array(bytes), timeout: 30 }
+		for (let i = 0; i < writes; i++) void writer.send({ ...locked, path: `/db/locked${i % keys}` })
+		await advance(5)
+
+		const outcomes = Object.assign(writer, { body: new Uint8Array(100) }).put(9000)
+		await advance(13)
+
+		assert.deepEqual(await outcomes, new Set(["done"]))
+	})
+}
+
+test("stops counting busy keys as slow once they get responses", async t => {
+	const advance = simulateTime(t)
+	const start = now()
+	const delayOf = ({ path }) => (path === "/db/locked" ? 60 : now() < start + 1 ? 1.5 : 0.3)
+	const writer = Object.assign(new Writer(10), { delayOf })
+	const put = key => writer.send({ method: "POST", path: `/db/${key}`, body: writer.body })
+	async function work(_, i) {
+		await sleep(i / 200) // so that each key always has a request
+		while (now() < start + 15) await put(`busy${i % 12}`)
+	}
+	const workers = Array.from({ length: 24 }, work)
+	await advance(4)
+
+	void put("locked")
+	const outcomes = writer.put(12_000)
+	await advance(13)
+
+	assert.deepEqual(await outcomes, new Set(["done"]))
+	await Promise.all(workers)
+})
+
 test("sends more puts at once to a far node although a write waits for a locked key", async t => {
 	const advance = simulateTime(t)
 	const writer = Object.assign(new Writer(5), { delayOf: ({ path }) => (path === "/db/locked" ? 60 : 0.3) })
