@@ -45,7 +45,7 @@ type clientConn struct {
 	dismissalSent   chan struct{} // closed when sendDismissal returns
 
 	responseUnfinished atomic.Bool // an HTTP/1.0 response is incomplete; see truncationGuard
-	abortOnce          sync.Once   // starts abortTLS
+	isAborting         atomic.Bool // abortTLS has started, and needs the remaining room in the send queue
 
 	tlsState *tls.ConnectionState // set by the first call to ConnectionState
 	fast     *fastPath            // set together with tlsState
@@ -92,6 +92,10 @@ func (c *clientConn) Interrupt() {
 func (c *clientConn) Write(p []byte) (n int, err error) {
 	const maxPart = 64 << 10
 	for more := true; more && err == nil; more = n < len(p) {
+		if c.isAborting.Load() {
+			return n, net.ErrClosed
+		}
+
 		var written int
 		written, err = c.writeAt(time.Now(), p[n:min(len(p), n+maxPart)])
 		n += written
@@ -124,13 +128,17 @@ func (c *clientConn) Close() error {
 	if c.isDismissed() {
 		c.awaitDismissal()
 	}
-	if !c.responseUnfinished.Load() || c.tlsState == nil || !c.tlsState.HandshakeComplete {
+	if !c.responseUnfinished.Load() || !c.hasTLS() {
 		return c.Conn.Close()
 	}
 	// abortTLS can block, and a stopping server closes its connections sequentially.
-	c.abortOnce.Do(func() { go c.abortTLS() })
+	if c.isAborting.CompareAndSwap(false, true) {
+		go c.abortTLS()
+	}
 	return nil
 }
+
+func (c *clientConn) hasTLS() bool { return c.tlsState != nil && c.tlsState.HandshakeComplete }
 
 // clientListener wraps each accepted connection in a clientConn.
 type clientListener struct {

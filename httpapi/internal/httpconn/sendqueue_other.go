@@ -7,3 +7,7 @@ import "net"
 // sendQueueBytes returns 0, because the queue length is unknown on this platform. BytesMoved therefore counts bytes as
 // soon as they are written.
 func sendQueueBytes(net.Conn) int { return 0 }
+
+func reserveSendQueue(net.Conn) {}
+
+func releaseSendQueue(net.Conn) {}

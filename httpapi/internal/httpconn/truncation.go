@@ -42,6 +42,11 @@ func guardTruncation(w http.ResponseWriter, client *clientConn) *truncationGuard
 func (g *truncationGuard) Unwrap() http.ResponseWriter { return g.ResponseWriter }
 
 func (g *truncationGuard) Write(p []byte) (int, error) {
+	outgrowsBuffer := g.size <= netHTTPBuffer && g.size+len(p) > netHTTPBuffer
+	if outgrowsBuffer && g.client.hasTLS() && g.Header().Get("Content-Length") == "" {
+		reserveSendQueue(g.client.Conn) // for abortTLS
+	}
+
 	n, err := g.ResponseWriter.Write(p)
 	g.size += n
 	g.failed = g.failed || err != nil
@@ -91,11 +96,12 @@ func socketOf(nc net.Conn) net.Conn {
 // invalidTLS is longer than a TLS record can be, so it also breaks a record that was partly sent.
 var invalidTLS [17 << 10]byte
 
-// abortTLS sends bytes that are not valid TLS, and closes the socket. A client that does not read only gets a
-// reset.
+// abortTLS sends bytes that are not valid TLS, and closes the socket. Except on Linux, a client that does not
+// read only gets a reset.
 func (c *clientConn) abortTLS() {
 	const timeout = time.Second
 	socket := socketOf(c.Conn)
+	releaseSendQueue(socket)
 	_ = socket.SetWriteDeadline(time.Now().Add(timeout))
 	if _, err := socket.Write(invalidTLS[:]); err == nil {
 		c.linger(-1) // otherwise the kernel would drop these bytes
