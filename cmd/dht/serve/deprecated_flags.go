@@ -20,7 +20,7 @@ var deprecatedFlags = []struct{ name, instead string }{
 	{"idle-timeout", "a connection may be idle for 3 minutes"},
 	{"max-answer-memory", "large values take a quarter of the node's memory, and at most 256 MiB"},
 	{"max-body-memory", "large values take a quarter of the node's memory, and at most 256 MiB"},
-	{"max-connections", "the limit on connections follows the node's memory: 4096 per GiB, up to 32768"},
+	{"max-connections", "the limit on connections follows the node's memory: up to 32768"},
 	{"max-flight", "the node derives this limit from its memory"},
 	{"max-flight-partition", "32 MiB of a partition's writes can wait for replication"},
 	{"max-flight-peer", "the node derives this limit from its memory"},

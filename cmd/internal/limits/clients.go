@@ -8,14 +8,25 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// The defaults of kv.Limits suit one unit: 1 GiB and two cores. A node with n units multiplies its limits by n, up to
-// maxUnits, and so keeps the tested ratio of work to resources. Connections and watches need only memory. Work in
-// progress, such as requests and TLS handshakes, needs both memory and cores.
+// The defaults of kv.Limits suit one unit: 1 GiB and two cores. A node with n units multiplies its limits on work in
+// progress, such as requests and TLS handshakes, by n, up to maxUnits. It so keeps the tested ratio of work to resources.
 const (
 	unitBytes = 1 << 30
 	unitCPUs  = 2
 	maxUnits  = 8
 )
+
+// Connections and watches need no cores, but larger units of memory. If all their clients stall, the default limits
+// alone take about 700 MiB, and the store and the long polls need their shares too. A store in memory takes up to half.
+const (
+	connectionUnitBytes         = 2 << 30
+	inMemoryConnectionUnitBytes = 3 << 30
+)
+
+// units holds the factors that a node's memory allows for its limits.
+type units struct {
+	work, connections int
+}
 
 // A connection takes connectionBytes while its client sends or reads slowly, and waitingBytes in a long poll.
 const (
@@ -32,14 +43,19 @@ const listingWorkerBytes = 32 << 20
 
 // memoryUnits returns the units in the process's limit or the machine's memory (0 if unknown), whichever is less. A
 // node that shares its process cannot tell how much is meant for it, and gets one unit.
-func memoryUnits(limit, machine int64, ownsProcess bool) int {
+func memoryUnits(limit, machine int64, inMemory, ownsProcess bool) units {
 	if machine != 0 {
 		limit = min(limit, machine)
 	}
 	if !ownsProcess || limit == math.MaxInt64 {
-		return 1
+		return units{1, 1}
 	}
-	return int(min(max(limit/unitBytes, 1), maxUnits))
+
+	count := func(bytes int64) int { return int(min(max(limit/bytes, 1), maxUnits)) }
+	if inMemory {
+		return units{count(unitBytes), count(inMemoryConnectionUnitBytes)}
+	}
+	return units{count(unitBytes), count(connectionUnitBytes)}
 }
 
 // Clients holds the limits on a node's clients. They are fixed when the node starts.
@@ -72,11 +88,11 @@ func (m Memory) ForClients(unit kv.Limits, log *slog.Logger) Clients {
 
 func (m Memory) forClients(limits kv.Limits, cpus float64, files uint64, log *slog.Logger) Clients {
 	within := func(wanted int, limit int64) int { return int(max(min(int64(wanted), limit), 1)) } // 0 would stand for the default
-	scale := kv.Scale{Memory: m.units, Work: within(int(cpus)/unitCPUs, int64(m.units))}
+	scale := kv.Scale{Memory: m.units.connections, Work: within(int(cpus)/unitCPUs, int64(m.units.work))}
 	limits.LargeBytes = within(limits.LargeBytes, m.Clients)
 	limits.Waiting = within(limits.Waiting, m.limit/waitingDivisor/waitingBytes)
 	unitConnections := within(limits.Connections, m.limit/connectionsDivisor/connectionBytes)
-	canGrow := unitConnections < limits.Connections || (m.ownsProcess && m.units < maxUnits)
+	canGrow := unitConnections < limits.Connections || (m.ownsProcess && m.units.connections < maxUnits)
 	limits.Connections = unitConnections * scale.Memory
 
 	// Ordinary connections may use the sockets that long polls leave free, because an idle connection can be evicted.

@@ -26,7 +26,7 @@ type machine struct {
 func (m machine) clients() Clients {
 	memory := divide(m.limit, m.memory, false)
 	memory.ownsProcess = !m.isEmbedded
-	memory.units = memoryUnits(m.limit, m.memory, memory.ownsProcess)
+	memory.units = memoryUnits(m.limit, m.memory, false, memory.ownsProcess)
 	return memory.forClients(kv.Limits{}.WithDefaults(), m.cpus, m.files, slog.New(slog.DiscardHandler))
 }
 
@@ -40,11 +40,11 @@ func TestLimitsGrowWithMemoryAndCores(t *testing.T) {
 		{"one unit", machine{oneGiB, 64 * oneGiB, 2, manyFiles, false}, sizes{4096, 512, 1, 1, 1}},
 		{"a small node on a large host", machine{256 * oneMiB, 64 * oneGiB, 64, manyFiles, false}, sizes{1024, 512, 1, 1, 1}},
 		{"a tiny node", machine{64 * oneMiB, 64 * oneGiB, 64, manyFiles, false}, sizes{256, 128, 1, 1, 1}},
-		{"memory binds", machine{2 * oneGiB, 64 * oneGiB, 64, manyFiles, false}, sizes{8192, 1024, 2, 2, 32}},
+		{"memory binds", machine{2 * oneGiB, 64 * oneGiB, 64, manyFiles, false}, sizes{4096, 1024, 1, 2, 32}},
 		{"cores bind", machine{16 * oneGiB, 64 * oneGiB, 8, manyFiles, false}, sizes{32768, 2048, 8, 4, 4}},
-		{"a fraction of a core", machine{4 * oneGiB, 64 * oneGiB, 0.5, manyFiles, false}, sizes{16384, 512, 4, 1, 1}},
+		{"a fraction of a core", machine{4 * oneGiB, 64 * oneGiB, 0.5, manyFiles, false}, sizes{8192, 512, 2, 1, 1}},
 		{"growth stops", machine{noLimit, 512 * oneGiB, 64, manyFiles, false}, sizes{32768, 4096, 8, 8, 32}},
-		{"the limit exceeds the machine", machine{16 * oneGiB, 3 * oneGiB, 16, manyFiles, false}, sizes{12288, 1536, 3, 3, 8}},
+		{"the limit exceeds the machine", machine{16 * oneGiB, 3 * oneGiB, 16, manyFiles, false}, sizes{4096, 1536, 1, 3, 8}},
 		{"unknown memory", machine{noLimit, 0, 16, manyFiles, false}, sizes{4096, 512, 1, 1, 8}},
 		{"embedded", machine{16 * oneGiB, 64 * oneGiB, 16, manyFiles, true}, sizes{4096, 512, 1, 1, 8}},
 		{"files bind the requests", machine{16 * oneGiB, 64 * oneGiB, 16, 20_000, false}, sizes{32768, 2048, 8, 8, 8}},
@@ -52,6 +52,14 @@ func TestLimitsGrowWithMemoryAndCores(t *testing.T) {
 		l := c.machine.clients()
 		if got := (sizes{l.Limits.Connections, l.Limits.Requests, l.Scale.Memory, l.Scale.Work, l.ListingWorkers}); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestStoreInMemoryLeavesFewerUnitsToConnections(t *testing.T) {
+	for limit, want := range map[int64]units{oneGiB: {1, 1}, 4 * oneGiB: {4, 1}, 16 * oneGiB: {8, 5}, noLimit: {8, 8}} {
+		if got := memoryUnits(limit, 64*oneGiB, true, true); got != want {
+			t.Errorf("a limit of %d bytes: got %+v, want %+v", limit, got, want)
 		}
 	}
 }

@@ -29,7 +29,7 @@ import (
 // garbage. Each part admits at least one value, however large it is.
 type Memory struct {
 	limit                 int64 // the process's limit; math.MaxInt64 if there is none
-	units                 int   // see maxUnits
+	units                 units
 	Store, Clients, Peers int64 // 0: no limit
 	ownsProcess           bool
 }
@@ -39,7 +39,7 @@ type Memory struct {
 func NewMemory(inMemory, ownsProcess bool) Memory {
 	m := divide(memlimit.Process(), memlimit.Machine(), inMemory)
 	m.ownsProcess = ownsProcess
-	m.units = memoryUnits(m.limit, memlimit.Machine(), ownsProcess)
+	m.units = memoryUnits(m.limit, memlimit.Machine(), inMemory, ownsProcess)
 	return m
 }
 

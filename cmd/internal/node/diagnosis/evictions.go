@@ -18,7 +18,7 @@ func (s *evaluation) noteEvictions() {
 		case status.MoreFiles:
 			remedy = "restart it with a higher open file limit (ulimit -n), or use fewer connections"
 		case status.MoreMemory:
-			remedy = "restart it with more memory (each GiB allows 4096), or use fewer connections"
+			remedy = "restart it with more memory (every 2 GiB allow 4096, or every 3 GiB without a data directory), or use fewer connections"
 		}
 		s.Notes = append(s.Notes, fmt.Sprintf("%s keeps closing connections that clients still use, because it has reached its limit of %d; %s",
 			node.Name, node.Evicting.Limit, remedy))
