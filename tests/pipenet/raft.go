@@ -47,7 +47,11 @@ func (s streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Con
 
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return s.net.dial(ctx, s.Listener, string(to))
+	conn, err := s.net.dial(ctx, s.Listener, string(to))
+	if err == nil && s.net.IsCut(raft.ServerAddress(s.address), to) {
+		conn.Close() // A Cut during the dial may have missed this connection.
+	}
+	return conn, err
 }
 
 // Cut cuts the link between two nodes and breaks its connections, or restores the link if cut is false.
