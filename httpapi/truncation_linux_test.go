@@ -1,28 +1,15 @@
 package httpapi_test
 
 import (
-	"crypto/tls"
 	"errors"
 	"io"
-	"net"
 	"testing"
 	"time"
-
-	"pipelinedht/httpapi"
 )
 
 // Some TLS clients take any end of the connection for the end of the response, even within a record.
 func TestHTTP10ClientGetsInvalidTLSIfServerClosesWhileSendQueueIsFull(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	f := newFixture(httpapi.Config{})
-	f.connect = func() (net.Conn, error) {
-		nc, err := net.Dial("tcp", ln.Addr().String())
-		return tls.Client(laxConn{nc}, &tls.Config{InsecureSkipVerify: true}), err
-	}
-	f.serve(t, tlsListener{ln, &tls.Config{Certificates: []tls.Certificate{certificate(t)}}})
+	f := startWithLaxTLS(t)
 	f.longList()
 
 	c := f.dial(t)

@@ -164,7 +164,9 @@ func certificate(t *testing.T) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-func TestHTTP10ClientDetectsTruncatedListingOverTLS(t *testing.T) {
+// startWithLaxTLS serves TLS on a real socket, to clients that connect through a laxConn.
+func startWithLaxTLS(t *testing.T) *fixture {
+	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -175,6 +177,11 @@ func TestHTTP10ClientDetectsTruncatedListingOverTLS(t *testing.T) {
 		return tls.Client(laxConn{nc}, &tls.Config{InsecureSkipVerify: true}), err
 	}
 	f.serve(t, tlsListener{ln, &tls.Config{Certificates: []tls.Certificate{certificate(t)}}})
+	return f
+}
+
+func TestHTTP10ClientDetectsTruncatedListingOverTLS(t *testing.T) {
+	f := startWithLaxTLS(t)
 
 	want := f.longList()
 	if a, err := f.do10(t, get10("/db?prefix=")); err != nil || a.body != want {
