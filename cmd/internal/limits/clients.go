@@ -28,7 +28,8 @@ type units struct {
 	work, connections int
 }
 
-// A connection takes connectionBytes while its client sends or reads slowly, and waitingBytes in a long poll.
+// A connection takes connectionBytes while its client sends or reads slowly. A long poll counts as waitingBytes. With its
+// connection it takes twice as much, so all long polls together take about a quarter of the memory limit.
 const (
 	connectionBytes = 64 << 10
 	waitingBytes    = 24 << 10
@@ -45,7 +46,7 @@ const listingWorkerBytes = 32 << 20
 // node that shares its process cannot tell how much is meant for it, and gets one unit.
 func memoryUnits(limit, machine int64, inMemory, ownsProcess bool) units {
 	if machine != 0 {
-		limit = min(limit, machine)
+		limit = min(limit, nominal(machine))
 	}
 	if !ownsProcess || limit == math.MaxInt64 {
 		return units{1, 1}

@@ -127,3 +127,34 @@ func TestEvictingNamesResourceThatRaisesLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestMachineGetsTheLimitsOfItsNominalSize(t *testing.T) {
+	for gib, want := range map[int64]struct{ connections, requests int }{
+		1: {4096, 512}, 2: {4096, 1024}, 4: {8192, 2048}, 8: {16384, 4096}, 16: {32768, 4096},
+	} {
+		for _, hiddenPermille := range []int64{0, 20, 75} {
+			reported := gib * oneGiB * (1000 - hiddenPermille) / 1000
+			l := machine{limit: noLimit, memory: reported, cpus: 16, files: manyFiles}.clients().Limits
+			if l.Connections != want.connections || l.Requests != want.requests || l.LargeBytes != 256*oneMiB || l.Waiting != 32_768 {
+				t.Errorf("%d GiB, reported as %d MiB: got %+v, want %+v and the default for the rest", gib, reported/oneMiB, l, want)
+			}
+		}
+	}
+}
+
+func TestSmallMachineWithoutLimitGetsTheBudgetsOfItsSize(t *testing.T) {
+	const size = 480 * oneMiB
+	for _, inMemory := range []bool{false, true} {
+		want := divide(size, 64*oneGiB, inMemory)
+		want.processLimit = noLimit
+		if inMemory {
+			want.Store = 0
+		}
+
+		got := divide(noLimit, size, inMemory)
+
+		if got != want || got.Use().Limit != 0 {
+			t.Errorf("in memory %t: got %+v and a reported limit of %d, want %+v and none", inMemory, got, got.Use().Limit, want)
+		}
+	}
+}

@@ -25,10 +25,12 @@ import (
 //	peers     large values that other nodes send; the same      256 MiB     256        64        32
 //	          again for those that they get
 //
-// The rest is for the buffers through which a large value goes into the store, for small values, connections and
-// garbage. Each part admits at least one value, however large it is.
+// Batches get half of the clients' part again for their parsed lines, and half for their small values. Replies with small
+// values get half of the peers' part again. The rest is for the buffers through which a large value goes into the store,
+// for connections and for garbage. Each part admits at least one value, however large it is.
 type Memory struct {
-	limit                 int64 // the process's limit; math.MaxInt64 if there is none
+	processLimit          int64 // math.MaxInt64 if there is none
+	limit                 int64 // processLimit, or the memory of a small machine if that is less
 	units                 units
 	Store, Clients, Peers int64 // 0: no limit
 	ownsProcess           bool
@@ -39,7 +41,7 @@ type Memory struct {
 func NewMemory(inMemory, ownsProcess bool) Memory {
 	m := divide(memlimit.Process(), memlimit.Machine(), inMemory)
 	m.ownsProcess = ownsProcess
-	m.units = memoryUnits(m.limit, memlimit.Machine(), inMemory, ownsProcess)
+	m.units = memoryUnits(m.processLimit, memlimit.Machine(), inMemory, ownsProcess)
 	return m
 }
 
@@ -66,11 +68,19 @@ const (
 // The store's caches are on Go's heap, where garbage collection doubles their cost. A store on disk therefore gets only
 // a quarter of the memory not budgeted for large values, but at least an eighth of the limit. The rest is left to the
 // kernel's page cache.
-func divide(limit, machine int64, inMemory bool) Memory {
+//
+// The default budgets would not fit a machine below 1 GiB, so there the machine's memory counts as a limit. It does not
+// limit a store in memory, which may rely on swap.
+func divide(processLimit, machine int64, inMemory bool) Memory {
+	limit := processLimit
+	if machine != 0 && nominal(machine) < unitBytes {
+		limit = min(limit, machine)
+	}
 	m := Memory{
-		limit:   limit,
-		Clients: min(limit/clientsDivisor, maxLargeValueBytes),
-		Peers:   min(limit/peersDivisor, maxLargeValueBytes),
+		processLimit: processLimit,
+		limit:        limit,
+		Clients:      min(limit/clientsDivisor, maxLargeValueBytes),
+		Peers:        min(limit/peersDivisor, maxLargeValueBytes),
 	}
 
 	quarterOfRest := (limit - 3*maxLargeValueBytes) / 4
@@ -81,13 +91,17 @@ func divide(limit, machine int64, inMemory bool) Memory {
 	}
 
 	if inMemory {
-		m.Store = limit / memoryStoreDivisor
+		m.Store = processLimit / memoryStoreDivisor
 	}
-	if inMemory && limit == math.MaxInt64 {
+	if inMemory && processLimit == math.MaxInt64 {
 		m.Store = 0
 	}
 	return m
 }
+
+// nominal returns at least the size with which a machine is sold, given the memory that its kernel reports. The firmware
+// and the kernel hide up to 7.5%.
+func nominal(machine int64) int64 { return machine + machine/12 }
 
 // The memory limit should be at least valuesInLimit times the largest value, because storing a value temporarily needs
 // six times its size. minMemory is the minimum even with small values.
@@ -99,7 +113,7 @@ const (
 // Check warns if the process may exceed its memory limit. largest is the maximum value size, in bytes.
 func (m Memory) Check(log *slog.Logger, largest int) {
 	if required := int64(max(valuesInLimit*largest, minMemory)); m.limit < required {
-		log.Warn("the memory limit is too low for the largest values, so the process may exceed it: raise the limit, "+
+		log.Warn("the memory limit is too low for the largest values, so the process may exceed it: raise the limit or add memory, "+
 			"or give a smaller --max-value", "limit", m.limit, "least", required, "largest_value", largest)
 	}
 
@@ -161,8 +175,8 @@ func (m Memory) LimitCores(log *slog.Logger) {
 
 // Use returns the process's resident memory and its limit.
 func (m Memory) Use() (u status.Memory) {
-	if m.limit != math.MaxInt64 {
-		u.Limit = m.limit
+	if m.processLimit != math.MaxInt64 {
+		u.Limit = m.processLimit
 	}
 	statm, _ := os.ReadFile("/proc/self/statm") // empty except on Linux
 	if fields := strings.Fields(string(statm)); len(fields) > 1 {
