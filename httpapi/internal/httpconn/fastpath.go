@@ -65,6 +65,16 @@ const (
 // fastBody is the body of a request that has arrived completely.
 type fastBody struct{ bytes.Reader }
 
+// Read lets go of the bytes once the handler has copied them all. Otherwise a request would hold its body twice while it
+// waits, and an idle connection would keep its last request.
+func (b *fastBody) Read(p []byte) (int, error) {
+	n, err := b.Reader.Read(p)
+	if b.Len() == 0 {
+		b.Reset(nil)
+	}
+	return n, err
+}
+
 func (*fastBody) Close() error { return nil }
 
 func newFastPath(c *clientConn) *fastPath {
@@ -110,12 +120,11 @@ func (f *fastPath) serve() (closed bool) {
 		f.skipLineEnds()
 		size, form := f.parse()
 		if form == plain {
-			if !f.handle(f.in[size-f.fields.contentLength : size]) {
+			if !f.handle(f.takeRequest(size)) {
 				_ = f.out.Flush()
 				return true
 			}
 
-			f.in = f.in[size:]
 			if f.request.Method == http.MethodPost {
 				const maxLineEndBytes = 4 // as in net/http
 				f.skipCRLF = maxLineEndBytes
@@ -164,6 +173,17 @@ func (f *fastPath) serve() (closed bool) {
 			return len(f.in) == 0
 		}
 	}
+}
+
+// takeRequest removes the current request, which has size bytes, from f.in, and returns its body. If the request needed a
+// buffer of its own, only the body refers to that buffer afterwards.
+func (f *fastPath) takeRequest(size int) (body []byte) {
+	body = f.in[size-f.fields.contentLength : size]
+	f.in = f.in[size:]
+	if size > len(f.buffer) {
+		f.in = append(f.buffer[:0], f.in...)
+	}
+	return body
 }
 
 // reject responds to a malformed request. It ignores errors, because the connection is about to be closed.
@@ -229,6 +249,7 @@ func (f *fastPath) handle(body []byte) (more bool) {
 	_ = f.conn.SetDeadline(time.Now().Add(ResponseTimeout))
 	f.detector.Reset(disconnectCheckDelay)
 	f.server.cfg.Handler.ServeHTTP(f, f.request)
+	f.body.Reset(nil) // a rejected request has not read its body
 
 	f.writeHead(nil)
 	if f.chunked {

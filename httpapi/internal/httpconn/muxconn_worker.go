@@ -79,18 +79,19 @@ func (w *worker) serve(request frame.Frame) {
 	w.status = http.StatusOK
 	w.err = ErrDeclined
 	hasCaller := w.request.Context().Err() == nil
+	id := request.ID // using request later would keep its body alive
 	if hasCaller && w.parse(request) {
 		w.err = nil
 		w.execute()
 	}
 
 	if w.err == nil {
-		w.mux.finish(frame.Response, request.ID, w.formatHead(), w.body.Bytes(), w.header["Connection"] != nil)
+		w.mux.finish(frame.Response, id, w.formatHead(), w.body.Bytes(), w.header["Connection"] != nil)
 	} else {
 		if w.err != ErrDeclined {
 			w.mux.abort() // the request may have taken effect, so the client must not receive Declined
 		}
-		w.mux.finish(frame.Declined, request.ID, nil, nil, false)
+		w.mux.finish(frame.Declined, id, nil, nil, false)
 	}
 
 	w.in.Reset(nil)
