@@ -24,6 +24,10 @@ import (
 // maxAtomicBody limits a transaction's size in bytes, because primaries hold its pending writes (intents) in memory.
 const maxAtomicBody = 1 << 20
 
+// maxFreeAtomicBody is the size in bytes up to which the limit on connections covers a transaction's body and its parsed
+// lines.
+const maxFreeAtomicBody = 4 << 10
+
 var errOtherOpFailed = httpErrorf(http.StatusFailedDependency, "another line has failed: nothing was changed")
 
 // serveAtomic handles a transaction.
@@ -41,20 +45,31 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 		}
 	}
 
+	t := s.service.NewTransaction(callerOf(s.service, r), 0)
+	defer t.Close()
+	if err := t.ReserveLines(r.Context(), parsedAtomicBytes(r.ContentLength)); err != nil {
+		return err
+	}
 	body, release, err := s.keys.limiter.readBody(w, r, maxAtomicBody, "transaction")
 	defer release()
 	if err != nil {
 		return err
 	}
 
-	t, lines, err := parser.parseTransaction(body, callerOf(s.service, r))
+	start := time.Now()
+	if t.MayJoinBacklog() {
+		if _, err := parser.parseLines(t, bytes.Clone(body)); err != nil { // adding a put overwrites a byte of its line
+			return err
+		}
+		t.AwaitSlot(r.Context())
+	}
+	lines, err := parser.parseLines(t, body)
 	if err != nil {
 		return err
 	}
 
 	memory := s.service.NewReservation()
 	defer memory.Release()
-	start := time.Now()
 	resp, err := t.Commit(r.Context(), idempotency.Key, &memory)
 
 	results := atomicResults{format: resultFormatFor(r), body: heldBuffers.Get().(*bytes.Buffer)}
@@ -84,10 +99,22 @@ func isReadOnly(lines []batchLine) bool {
 	return !slices.ContainsFunc(lines, func(line batchLine) bool { return line.Op.Kind != 0 })
 }
 
-// parseTransaction parses body into a transaction and its operations. An error identifies the first invalid line.
-func (p *lineParser) parseTransaction(body []byte, caller kv.Caller) (*kv.Transaction, []batchLine, error) {
-	capacity := min(bytes.Count(bytes.TrimSpace(body), []byte("\n"))+1, txn.MaxLines)
-	t := p.service.NewTransaction(caller, capacity)
+// parsedAtomicBytes returns the memory to reserve for a transaction whose body has the given length, which is negative if
+// it is unknown. Beyond kv.SmallValue, the body is charged as a large value.
+func parsedAtomicBytes(length int64) int {
+	switch {
+	case length < 0:
+		length = kv.SmallValue
+	case length <= maxFreeAtomicBody || length > maxAtomicBody:
+		return 0
+	}
+	return blockBytes(int(min(length, kv.SmallValue)), txn.MaxLines)
+}
+
+// parseLines parses body, makes its operations those of t, and returns them. An error identifies the first invalid line.
+func (p *lineParser) parseLines(t *kv.Transaction, body []byte) ([]batchLine, error) {
+	capacity := min(bytes.Count(bytes.TrimSpace(body), newline)+1, txn.MaxLines)
+	t.Reset(capacity)
 	lines := make([]batchLine, 0, capacity)
 
 	number := 0
@@ -113,11 +140,11 @@ func (p *lineParser) parseTransaction(body []byte, caller kv.Caller) (*kv.Transa
 		}
 
 		if line.Err != nil {
-			return nil, nil, lineError(number, line.Err, "; nothing was changed")
+			return nil, lineError(number, line.Err, "; nothing was changed")
 		}
 		lines = append(lines, line)
 	}
-	return t, lines, nil
+	return lines, nil
 }
 
 // lineError turns the error of one operation into the error of the whole transaction, appending suffix to the message.

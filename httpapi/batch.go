@@ -59,12 +59,14 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
+	results := newBatchWriter(s.service, w)
 	opts := kv.BatchOptions{
 		Background: isBackground(r.Header),
 		Reserved:   true, // batchReader reserves the memory for large values
+		AwaitSent:  results.awaitSent,
 	}
 	b := &batch{
-		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(), format: resultFormatFor(r),
+		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(), format: resultFormatFor(r), results: results,
 		minimal: syntax.Preference(r.Header, "return") == "minimal", strict: s.keys.missingIsError(syntax.Preference(r.Header, "handling")),
 	}
 
@@ -74,9 +76,8 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Preference-Applied", "return=minimal")
 	}
 
-	b.results = newBatchWriter(s.service, w)
 	body := &batchBody{body: r.Body, control: http.NewResponseController(w), draining: s.service.Draining()}
-	b.lines = newBatchReader(s.service, body, r, parser.parse)
+	b.lines = newBatchReader(s.service, b.ops, body, r, parser.parse)
 	if r.ContentLength > kv.SmallValue {
 		b.lines.size.largeGroups = s.largeGroups
 	}
@@ -159,6 +160,7 @@ func (b *batch) execute(group []batchLine) error {
 		}
 	}
 	start := time.Now()
+	defer func() { b.results.releaseWhenSent(b.ops.EndGroup()) }()
 	if err := b.ops.Execute(b.ctx, ops); err != nil {
 		return err
 	}
@@ -173,7 +175,7 @@ func (b *batch) execute(group []batchLine) error {
 	if b.lines.exhausted() {
 		return nil // batchWriter.close sends the last results
 	}
-	return b.results.out.Flush()
+	return b.results.flush()
 }
 
 // respond writes the result of a line, whether or not it was executed.
@@ -199,7 +201,7 @@ func (b *batch) respond(line *batchLine) {
 // respondLarge writes the result of a get whose value was too large to be returned with its group. It reads the value
 // separately, and sends it with backpressure.
 func (b *batch) respondLarge(line *batchLine) {
-	if b.results.out.Flush() != nil {
+	if b.results.buffer().Flush() != nil {
 		return // the value could not be sent
 	}
 
@@ -221,7 +223,7 @@ func (b *batch) writeResult(line *batchLine, a *record.Answer, err error) {
 		return
 	}
 	line.describe(a, err)
-	b.format.write(b.results.out, a)
+	b.format.write(b.results.buffer(), a)
 }
 
 // abort ends a batch early with a final result line that reports err. If nothing has been executed yet, it returns err,
@@ -238,8 +240,8 @@ func (b *batch) abort(err error) error {
 	a.Code = p.Code
 	a.Detail = "the batch ends here, and neither this line nor any later one was tried: " + p.Detail
 
-	b.format.write(b.results.out, &a)
-	if b.results.out.Flush() == nil {
+	b.format.write(b.results.buffer(), &a)
+	if b.results.flush() == nil {
 		b.lines.discard()
 	}
 	return nil

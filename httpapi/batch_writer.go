@@ -29,7 +29,7 @@ const (
 type batchWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
-	out     *bufio.Writer  // buffers formatted results in front of Write
+	out     *bufio.Writer  // buffers formatted results in front of Write; nil between groups
 	memory  kv.Reservation // memory reserved for the pending results
 	done    chan struct{}  // closed when sendLoop has returned; nil if it was not started
 	oneShot bool           // the next Write is the whole response
@@ -37,8 +37,9 @@ type batchWriter struct {
 	mu        sync.Mutex
 	changed   sync.Cond
 	pending   []byte
-	sending   int  // bytes that sendLoop is writing
-	throttled bool // Write blocks until the client catches up
+	sending   int    // bytes that sendLoop is writing
+	throttled bool   // Write blocks until the client catches up
+	release   func() // see releaseWhenSent; nil if there is nothing to release
 	closed    bool
 	err       error // the connection's write error, if any
 }
@@ -46,8 +47,54 @@ type batchWriter struct {
 func newBatchWriter(service *kv.Service, w http.ResponseWriter) *batchWriter {
 	b := &batchWriter{memory: service.NewReservation(), w: w, control: http.NewResponseController(w)}
 	b.changed.L = &b.mu
-	b.out = newResponseBuffer(b)
 	return b
+}
+
+// buffer returns the buffer for formatting results. A batch that waits for its turn or for more lines holds none.
+func (b *batchWriter) buffer() *bufio.Writer {
+	if b.out == nil {
+		b.out = newResponseBuffer(b)
+	}
+	return b.out
+}
+
+// flush passes the formatted results to Write, and gives up the buffer.
+func (b *batchWriter) flush() error {
+	if b.out == nil {
+		return nil
+	}
+	err := b.out.Flush()
+	recycleResponseBuffer(b.out)
+	b.out = nil
+	return err
+}
+
+// releaseWhenSent calls release once the results so far need no memory for the values of their group: when the client has
+// received nearly all of them, or reserve has charged them to Limits.LargeBytes. Only the client can delay that.
+func (b *batchWriter) releaseWhenSent(release func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.release = release
+	if !b.isBehindLocked() {
+		b.releaseLocked()
+	}
+}
+
+func (b *batchWriter) releaseLocked() {
+	if b.release != nil {
+		b.release()
+		b.release = nil
+	}
+}
+
+// isBehindLocked reports whether more results wait for the client than its connection covers.
+func (b *batchWriter) isBehindLocked() bool {
+	return b.err == nil && len(b.pending)+b.sending > kv.SmallValue
+}
+
+// awaitSent blocks until the client has received nearly all results so far, or the connection has failed.
+func (b *batchWriter) awaitSent() {
+	b.throttle(func() { _, _ = b.Write(nil) })
 }
 
 // sendLoop sends pending results until close is called or a write fails.
@@ -78,6 +125,9 @@ func (b *batchWriter) sendLoop() {
 		b.mu.Lock()
 		b.sending = 0
 		b.err = err
+		if !b.isBehindLocked() {
+			b.releaseLocked()
+		}
 		b.changed.Broadcast()
 		b.mu.Unlock()
 		if err != nil {
@@ -98,7 +148,7 @@ func (b *batchWriter) extendDeadline() {
 	_ = b.control.SetWriteDeadline(time.Now().Add(timeout))
 }
 
-// Write queues text for sendLoop. It is called only through b.out.
+// Write queues text for sendLoop. Results reach it only through b.out.
 func (b *batchWriter) Write(text []byte) (int, error) {
 	if b.oneShot {
 		b.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
@@ -112,7 +162,7 @@ func (b *batchWriter) Write(text []byte) (int, error) {
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for b.throttled && b.err == nil && len(b.pending)+b.sending > kv.SmallValue {
+	for b.throttled && b.isBehindLocked() {
 		b.changed.Wait()
 	}
 	if b.err != nil {
@@ -139,7 +189,14 @@ func (b *batchWriter) reserve(ctx context.Context) error {
 	for err == nil && size > kv.SmallValue+b.memory.Bytes() {
 		err = b.memory.Grow(ctx, resultsStep)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.releaseLocked()
+	return nil
 }
 
 // holdsMemory reports whether the pending results count towards Limits.LargeBytes.
@@ -149,7 +206,7 @@ func (b *batchWriter) holdsMemory() bool { return b.memory.Bytes() > 0 }
 // accumulate in memory.
 func (b *batchWriter) throttle(write func()) {
 	set := func(throttled bool) {
-		_ = b.out.Flush()
+		_ = b.buffer().Flush()
 		b.mu.Lock()
 		b.throttled = throttled
 		b.mu.Unlock()
@@ -162,16 +219,14 @@ func (b *batchWriter) throttle(write func()) {
 
 // close sends the remaining results and waits until they have been written.
 func (b *batchWriter) close() {
-	defer recycleResponseBuffer(b.out)
-
 	b.oneShot = b.done == nil
 	if b.oneShot {
 		b.extendDeadline()
-		_ = b.out.Flush()
+		_ = b.flush()
 		return
 	}
 
-	_ = b.out.Flush()
+	_ = b.flush()
 	b.mu.Lock()
 	b.closed = true
 	b.changed.Broadcast()

@@ -101,8 +101,15 @@ func newConn(t *Transport, kind string, peer partition.NodeID, outbound bool) *c
 		pending: make([][]byte, 1), calls: make(map[uint64]*pendingCall),
 		waits: make(map[uint64]context.CancelFunc),
 	}
-	c.ctx, c.cancel = context.WithCancelCause(t.ctx)
+	c.ctx, c.cancel = context.WithCancelCause(context.WithValue(t.ctx, wire.BacklogKey{}, c))
 	return c
+}
+
+// QueuedBytes implements wire.Backlog.
+func (c *conn) QueuedBytes() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.queuedBytes
 }
 
 // laneByName returns the lane of that name, or Control and false.
@@ -186,10 +193,7 @@ func (c *conn) send(f frame, limit int) bool {
 
 // flush wakes the writer if frames are queued.
 func (c *conn) flush() {
-	c.mu.Lock()
-	hasPending := c.queuedBytes > 0
-	c.mu.Unlock()
-	if !hasPending {
+	if c.QueuedBytes() == 0 {
 		return
 	}
 	select {

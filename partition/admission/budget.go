@@ -35,7 +35,7 @@ type Budget struct {
 	capacity int
 
 	mu             sync.Mutex       // acquired before Client.mu
-	used           int              // the sum of all holds; at most capacity
+	used           int              // the sum of all holds; at most capacity, except after Charge.Set
 	oldest, newest *Hold            // doubly linked list of holds, in order of admission
 	queue          []*queuedRequest // oldest first; the head needs more units than are free
 	rejected       int64            // see Usage.Rejected
@@ -82,6 +82,20 @@ func (b *Budget) Usage() Usage {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return Usage{Size: int64(b.capacity), Used: int64(b.used), Rejected: b.rejected}
+}
+
+// HasQueue reports whether a new request would have to queue behind others.
+func (b *Budget) HasQueue() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.queue) > 0
+}
+
+// IsScarce reports whether more than half of the capacity is in use.
+func (b *Budget) IsScarce() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used > b.capacity/2
 }
 
 // TryAcquire acquires units without blocking. It returns nil if they are not free or other requests are queued.
@@ -139,6 +153,40 @@ func (h *Hold) Release() {
 	defer b.mu.Unlock()
 	b.removeLocked(h)
 	b.advanceLocked()
+}
+
+// overdraw acquires units even if they are not free.
+func (b *Budget) overdraw(ctx context.Context, units int) *Hold {
+	h := b.newHold(ctx, units)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.addLocked(h)
+	return h
+}
+
+// tryGrow raises the hold to the given units. It fails like TryAcquire.
+func (h *Hold) tryGrow(units int) bool {
+	b := h.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.queue) > 0 || b.used-h.units+units > b.capacity {
+		return false
+	}
+	h.resizeLocked(units)
+	return true
+}
+
+// resize changes the hold to the given units, even if they are not free.
+func (h *Hold) resize(units int) {
+	h.budget.mu.Lock()
+	defer h.budget.mu.Unlock()
+	h.resizeLocked(units)
+}
+
+func (h *Hold) resizeLocked(units int) {
+	h.budget.used += units - h.units
+	h.units = units
+	h.budget.advanceLocked()
 }
 
 func (b *Budget) newHold(ctx context.Context, units int) *Hold {

@@ -13,6 +13,9 @@
 // newest waiters until the remaining waiters hold at most half of the capacity. The oldest waiters keep their units, so
 // they can complete when their wait ends.
 //
+// A request that cannot know in advance how much memory its values take uses a Charge, which grows as they are read.
+// Batches at the node that a client called, and replies to other nodes, are both charged that way.
+//
 // # Waiters
 //
 // A waiter is a request that holds units but is blocked instead of doing work:

@@ -43,32 +43,41 @@ func NewKeyBudget(perKey int) *KeyBudget {
 }
 
 // Admit acquires a slot for a request that uses the given distinct keys. It fails like Budget.Admit.
-func (b *KeyBudget) Admit(ctx context.Context, keys []string) (h KeyHold, err error) {
+func (b *KeyBudget) Admit(ctx context.Context, keys []string) (KeyHold, error) {
+	return b.AdmitSlots(ctx, keys, 1)
+}
+
+// AdmitSlots is like Admit, for a request that counts as several.
+func (b *KeyBudget) AdmitSlots(ctx context.Context, keys []string, slots int) (h KeyHold, err error) {
+	slots = min(slots, b.contended.capacity)
 	h.budget = b
 	isDirect := b.tryUseDirectly(keys)
 	if isDirect {
 		h.directKeys = keys
 	} else {
-		h.contended = b.contended.TryAcquire(ctx, 1)
+		h.contended = b.contended.TryAcquire(ctx, slots)
 	}
 
 	if !isDirect && h.contended == nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, Timeout) // for both queues together
 		defer cancel()
-		h.contended, err = b.contended.Admit(ctx, 1)
+		h.contended, err = b.contended.Admit(ctx, slots)
 		if err != nil {
 			return KeyHold{}, err
 		}
 	}
 
-	h.slot, err = b.all.Admit(ctx, 1)
+	h.slot, err = b.all.Admit(ctx, slots)
 	if err != nil {
 		h.Release()
 		return KeyHold{}, err
 	}
 	return h, nil
 }
+
+// HasBacklog reports whether requests are queued because their keys are hot.
+func (b *KeyBudget) HasBacklog() bool { return b.contended.HasQueue() }
 
 // Usage describes all slots. It includes the requests that were rejected behind the backlog of a hot key.
 func (b *KeyBudget) Usage() Usage {

@@ -5,8 +5,10 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
@@ -29,7 +31,7 @@ const expirySample = 16
 // batch makes one attempt at operations for which this node is the primary.
 func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.Batch) {
 	var running sync.WaitGroup
-	budget := new(rpc.ValueBudget)
+	budget := &rpc.ValueBudget{Memory: admission.ChargeOf(caller.Context), IsSparing: batch.IsSparing}
 	runSingly := func(req *partition.Request) {
 		running.Go(func() {
 			if req.Read {
@@ -58,10 +60,17 @@ func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.B
 
 	// Start a goroutine for the reads only if disk reads could delay the batch's writes. A new goroutine has to grow
 	// its stack, which costs more than a few cached reads.
+	var endYielding func()
+	read := func() {
+		finished := ex.readBatch(routes, reads, budget, runSingly)
+		if len(finished) < len(batch.Requests) && !budget.Memory.IsEmpty() {
+			endYielding = yieldIfBlocked(budget.Memory, finished)
+		}
+	}
 	if inMemory || len(reads) == 0 || len(writes)+len(afterReading) == 0 {
-		ex.readBatch(routes, reads, budget, runSingly)
+		read()
 	} else {
-		running.Go(func() { ex.readBatch(routes, reads, budget, runSingly) })
+		running.Go(read)
 	}
 
 	if len(afterReading) > 0 {
@@ -69,18 +78,41 @@ func (ex *executor) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.B
 	}
 	ex.writeBatch(caller, routes, writes, 1, runSingly)
 	running.Wait()
+	if endYielding != nil {
+		endYielding()
+	}
+}
+
+// yieldIfBlocked drops the values of a batch's finished reads if its other operations take long, for example because a
+// key is locked, and memory is scarce by then. Blocked batches therefore keep at most half of the budget. The results
+// must not be used until end has returned.
+func yieldIfBlocked(memory *admission.Charge, finished []*partition.Request) (end func()) {
+	done := make(chan struct{})
+	timer := time.AfterFunc(blockedAfter, func() {
+		defer close(done)
+		if memory.Yield(admission.ValueBytes(finished)) {
+			admission.LeaveOutValues(finished)
+		}
+	})
+	return func() {
+		if !timer.Stop() {
+			<-done
+		}
+	}
 }
 
 // readBatch reads many keys from the store, and then has the core check all of the reads under one lock. Reads that
-// fail or must wait are passed to runSingly.
-func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request, budget *rpc.ValueBudget, runSingly func(*partition.Request)) {
+// fail or must wait are passed to runSingly. It returns the others, in the memory of reads.
+func (ex *executor) readBatch(
+	routes *router.Routes, reads []*partition.Request, budget *rpc.ValueBudget, runSingly func(*partition.Request),
+) (finished []*partition.Request) {
 	if len(reads) == 0 {
-		return
+		return nil
 	}
 
 	readAll(len(reads), func(i int) {
 		req := reads[i]
-		req.Result, req.Err = ex.replicas.get(routes.PartitionOf(req.Op.Key), req.Op.Key, rpc.MaxBatchedValue)
+		req.Result, req.Err = ex.replicas.get(routes.PartitionOf(req.Op.Key), req.Op.Key, budget.MaxBytes())
 		budget.Fit(&req.Result)
 	})
 
@@ -96,19 +128,18 @@ func (ex *executor) readBatch(routes *router.Routes, reads []*partition.Request,
 		return nil
 	})
 
-	size := 0
-	for _, req := range reads {
-		size += len(req.Result.Record.Value)
-	}
-	values := make([]byte, 0, size)
+	values := make([]byte, 0, admission.ValueBytes(reads))
+	finished = reads[:0]
 	for _, req := range reads {
 		if closedErr == nil && req.Err == nil && ex.ttlClock.setTTL(&req.Result) == nil {
 			values = req.Result.Detach(values)
+			finished = append(finished, req)
 		} else {
 			req.Result.Close()
 			runSingly(req)
 		}
 	}
+	return finished
 }
 
 // writeBatch is like write, for many operations. It reads their current records with the given number of concurrent

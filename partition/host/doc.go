@@ -14,6 +14,7 @@
 //
 //	client_requests.go  passes the requests of this node's clients to the router
 //	rpc_server.go       dispatches RPCs; reply_memory.go limits the memory of large responses
+//	rpc_values.go       charges smaller values in responses to their peer's share of memory (reply_shares.go)
 //	executor.go         reads and writes of single keys; batch.go handles batches
 //	key_wait.go         long polls for a key, and the queue for a lock
 //	changefeed.go       long polls for changes under a prefix; changefeed_read.go reads them from the log, and

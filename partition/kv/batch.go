@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 )
 
 const (
@@ -32,6 +33,10 @@ type Batch struct {
 	opts    BatchOptions
 	started bool // a group has been executed
 
+	lines  *admission.Hold      // for the parsed lines; nil if they are small
+	group  []*partition.Request // the requests of the last group, until EndGroup
+	values *admission.Charge    // for the values that group has read
+
 	// uncertainKeys contains the keys for which a write had an unknown outcome. That write could still be applied after
 	// a later write, so later operations on these keys are skipped.
 	uncertainKeys map[string]bool
@@ -40,6 +45,8 @@ type Batch struct {
 type BatchOptions struct {
 	Background bool // the node may delay the batch in favour of other clients
 	Reserved   bool // the caller has reserved memory for large values; otherwise Execute does
+	// AwaitSent, if not nil, blocks until the client has received the results so far, or has disconnected.
+	AwaitSent func()
 }
 
 // BatchOp is one operation of a Batch or a Transaction: a read, put, add, delete or restore.
@@ -72,7 +79,8 @@ func (b *Batch) Err() error {
 }
 
 // Execute concurrently executes a group of operations on distinct keys. If it returns an error, nothing was executed.
-// Otherwise each operation has a result or an Err, and the caller must close each Result.
+// Otherwise each operation has a result or an Err, and the caller must close each Result. In either case, the caller
+// must then call EndGroup.
 //
 // A read omits a large value and sets Result.Record.LeftOut. Use ReadLarge to fetch that value.
 func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
@@ -109,13 +117,10 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 		}
 	}
 
-	if len(requests) > 0 {
-		slots, err := admitStream(ctx, s.requests, s.slotsFor(len(requests)), b.started)
-		if err != nil {
-			return err
-		}
-		s.table.Batch(ctx, requests)
-		slots.Release()
+	b.group = requests
+	b.values = admission.NewCharge(ctx, s.values, SmallValue)
+	if err := b.executeGroup(); err != nil {
+		return err
 	}
 	b.started = true
 
@@ -133,12 +138,19 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 // slotsFor returns the number of Limits.Requests slots needed for the given number of operations.
 func (s *Service) slotsFor(ops int) int { return min(1+ops/opsPerSlot, s.limits.Requests) }
 
-// ReadLarge reads a large value that Execute omitted. The caller must close the Value.
+// ReadLarge reads a value that Execute omitted. The caller must close the Value. If ReadLarge has to wait for memory, it
+// leaves out the group's remaining values too.
 func (b *Batch) ReadLarge(ctx context.Context, op *BatchOp) (Value, error) {
-	if op.Result.Record.LeftOut == 0 { // only a read that passed Execute's permission check can have left a value out
+	size := op.Result.Record.LeftOut
+	if size == 0 { // only a read that passed Execute's permission check can have left a value out
 		return Value{}, errorf(Invalid, "the operation has no large value to read")
 	}
-	return b.service.read(ctx, op.Key, nil)
+	if size <= SmallValue {
+		if err := b.reserveOneByOne(); err != nil {
+			return Value{}, err
+		}
+	}
+	return b.service.read(ctx, op.Key, nil, b.releaseValues)
 }
 
 // check enforces the permission and the limits of one operation.

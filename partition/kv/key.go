@@ -53,7 +53,7 @@ func (k *Key) Get(ctx context.Context, wanted func(partition.Stamp) bool) (Value
 	if err := k.check(ReadKeys, false); err != nil {
 		return Value{}, err
 	}
-	return k.service.read(ctx, k.name, wanted)
+	return k.service.read(ctx, k.name, wanted, nil)
 }
 
 // GetWhen is the long-poll version of Get. It first waits until the key has no value, if state.Absent is set, and
@@ -66,7 +66,7 @@ func (k *Key) GetWhen(ctx context.Context, state partition.Wait, poll *LongPoll,
 	wait := &partition.Wait{Key: []byte(k.name), Absent: state.Absent, Not: state.Not}
 	err = k.longPoll(ctx, poll, wait, 0, func() (found partition.Stamp, done bool, err error) {
 		v.Close()
-		v, err = k.service.read(ctx, k.name, wanted)
+		v, err = k.service.read(ctx, k.name, wanted, nil)
 		return v.Record.Stamp, false, err
 	})
 	if err != nil {

@@ -36,6 +36,8 @@ func (s *Service) LimitUsage(partitions int) map[string]LimitUsage {
 		"transactions":         s.transactions.Usage(),
 		"reading_transactions": readers,
 		"large_value_bytes":    s.memory.Usage(),
+		"batch_line_bytes":     s.lines.Usage(),
+		"batch_value_bytes":    s.values.Usage(),
 		"pages":                s.pages.Usage(),
 		"snapshots":            s.largeScans.Usage(),
 		"counts":               s.counts.Usage(),

@@ -17,6 +17,8 @@ import (
 //	requests        Limits.Requests       queues
 //	transactions    Limits.Requests / 4   queues; a quarter as many again are admitted for keys without a backlog
 //	large values    Limits.LargeBytes     queues
+//	batch lines     LargeBytes / 2 *      queues before it is parsed
+//	batch values    LargeBytes / 2 *      drops its values, queues, and reads them again
 //	long polls      Limits.Waiting        is rejected immediately
 //	watches         Limits.LargeBytes *   is rejected immediately
 //	pages           maxPages *            queues
@@ -26,8 +28,12 @@ import (
 //
 // Scale multiplies the limits marked *.
 //
-// Transactions may wait for each other's locks, so they must not occupy every request slot. Small values need no limit,
-// because each connection holds at most one.
+// Transactions may wait for each other's locks, so they must not occupy every request slot. A single small value needs
+// no limit, because each connection holds at most one. Batches have their own budgets, so that large values cannot delay
+// them.
+//
+// A batch can hold several budgets at once. So that its waits cannot form a cycle, it waits for them only in this order:
+// batch lines, large values, batch values, requests. It never waits for one while it holds a later one.
 
 // Limits bounds the resources that a node's clients can use. A zero field selects the default. Users choose ValueBytes,
 // and the node derives the other limits from the resources available to its process.
@@ -72,7 +78,7 @@ func (l Limits) WithDefaults() Limits {
 // plenty of file descriptors.
 type Scale struct {
 	Memory int // multiplies the limit on watches; 0 means 1
-	Work   int // multiplies the limits on pages, reading transactions and woken long polls; 0 means 1
+	Work   int // multiplies the limits on pages, batches, reading transactions and woken long polls; 0 means 1
 
 	// Sockets limits all client connections, including those in a long poll. The protocol server enforces it. 0 means
 	// no limit.
@@ -118,12 +124,22 @@ func (r *Reservation) Grow(ctx context.Context, n int) error { return r.growFrom
 
 func (r *Reservation) growFrom(ctx context.Context, budget *admission.Budget, n int) error {
 	hold, err := budget.Admit(ctx, n)
-	if err != nil {
-		return err
+	r.add(hold, n)
+	return err
+}
+
+// tryGrow adds n bytes if that needs no wait.
+func (r *Reservation) tryGrow(ctx context.Context, n int) bool {
+	hold := r.memory.TryAcquire(ctx, n)
+	r.add(hold, n)
+	return hold != nil
+}
+
+func (r *Reservation) add(hold *admission.Hold, n int) {
+	if hold != nil {
+		r.holds = append(r.holds, hold)
+		r.bytes += n
 	}
-	r.holds = append(r.holds, hold)
-	r.bytes += n
-	return nil
 }
 
 func (r *Reservation) Bytes() int { return r.bytes }

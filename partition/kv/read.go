@@ -20,19 +20,24 @@ func (v *Value) Close() {
 }
 
 // read gets a key from the Table, in two steps if its value is large. If wanted is not nil, a large value is fetched
-// only if wanted accepts its version.
+// only if wanted accepts its version. If beforeWait is not nil, it is called before read waits for memory.
 //
 // The size of a value is not known in advance, so the first attempt omits a large value and returns its size. read then
 // reserves that much memory and tries again. If the value has grown, read at least doubles the reservation, up to the
 // maximum value size, so the loop ends even if the value keeps growing.
-func (s *Service) read(ctx context.Context, key string, wanted func(partition.Stamp) bool) (v Value, err error) {
+func (s *Service) read(ctx context.Context, key string, wanted func(partition.Stamp) bool, beforeWait func()) (v Value, err error) {
 	v.memory = s.NewReservation()
 	v.Result, err = s.readTable(ctx, key, SmallValue)
 	for minSize := 0; err == nil && v.Record.LeftOut != 0 && (wanted == nil || wanted(v.Record.Stamp)); {
 		size := max(v.Record.LeftOut, minSize)
 		v.Close()
-		if err := v.memory.Grow(ctx, size); err != nil {
-			return Value{Result: partition.Result{Info: v.Info}}, err
+		if !v.memory.tryGrow(ctx, size) {
+			if beforeWait != nil {
+				beforeWait()
+			}
+			if err := v.memory.Grow(ctx, size); err != nil {
+				return Value{Result: partition.Result{Info: v.Info}}, err
+			}
 		}
 
 		v.Result, err = s.readTable(ctx, key, size)

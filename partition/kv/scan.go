@@ -199,7 +199,7 @@ func (l Loader) Load(ctx context.Context, item *partition.Listed, f func(Entry) 
 		return f(Entry{Key: item.Key, Record: item.Record, TTL: item.TTL})
 	}
 
-	v, err := l.service.read(ctx, string(item.Key), nil)
+	v, err := l.service.read(ctx, string(item.Key), nil, nil)
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,8 @@ type Config struct {
 	Scale   Scale
 	Retired func() error // fails if the node has left its cluster and serves no keys; must be cheap; may be nil
 
+	BatchBytes int // for tests: replaces the size of the budgets for batch lines and batch values
+
 	AccessLog AccessLog
 	Logger    *slog.Logger // for the access log and the slow log; nil means slog.Default()
 }
@@ -50,6 +52,9 @@ type Service struct {
 	requests   *admission.Budget // calls of the Table for single keys, batches and transactions
 	memory     *admission.Budget // bytes of large values that are being received or sent
 	results    *admission.Budget // bytes for the results of transactions; the same Budget as memory, except on a large node
+	lines      *admission.Budget // bytes of the parsed lines of batches
+	values     *admission.Budget // bytes of the small values that batches have read
+	batchBytes int               // the capacity of lines, and of values
 	woken      *admission.Budget // long polls that have been woken, while they execute
 	pages      *admission.Budget // pages that the Table is working on
 	largeScans *admission.Budget // scans with large pages, and snapshots
@@ -76,6 +81,7 @@ func New(cfg Config) *Service {
 	limits := cfg.Limits.WithDefaults()
 	scale := cfg.Scale.withDefaults()
 	readers := max(limits.LargeBytes/2/txn.MaxReadBytes, 1) * scale.Work
+	batchBytes := cmp.Or(cfg.BatchBytes, max(limits.LargeBytes/2, minBatchBytes)*scale.Work)
 	logger := cmp.Or(cfg.Logger, slog.Default())
 	s := &Service{
 		table:   cfg.Table,
@@ -90,6 +96,9 @@ func New(cfg Config) *Service {
 		transactions: admission.NewKeyBudget(max(limits.Requests/4, 1)),
 		readers:      admission.NewKeyBudget(readers),
 		memory:       admission.NewBudget(limits.LargeBytes + partition.MaxFields), // so that the largest value fits
+		lines:        admission.NewBudget(batchBytes),
+		values:       admission.NewBudget(batchBytes),
+		batchBytes:   batchBytes,
 		woken:        admission.NewBudget(maxWoken * scale.Work),
 		pages:        admission.NewBudget(maxPages * scale.Work),
 		largeScans:   admission.NewBudget(maxLargeScans),

@@ -7,11 +7,13 @@ import (
 	"sync"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 	"pipelinedht/partition/rpc"
 )
 
 // Batch executes operations on distinct keys concurrently, and returns when all are done. Each gets the result
-// that Get or Write would give, except that large values are left out. No result pins the store's memory.
+// that Get or Write would give, except that large values are left out. No result pins the store's memory. If ctx
+// has an admission.Charge, the values are charged to it, and left out if it refuses.
 func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 	retry := r.newRetrier(ctx)
 	routes, err := retry.routes()
@@ -23,7 +25,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 	}
 
 	var wg sync.WaitGroup
-	budget := new(rpc.ValueBudget)
+	budget := &rpc.ValueBudget{Memory: admission.ChargeOf(ctx)}
 	byPrimary := make(map[partition.NodeID][]*partition.Request)
 	for _, req := range requests {
 		req.Err = routes.checkLevelOf(&req.Op)
@@ -80,7 +82,7 @@ func (r *Router) BatchNow(ctx context.Context, writes []*partition.Request) {
 	}
 
 	for len(own) > 0 {
-		r.sendBatch(rpc.NewCaller(ctx), routes, own)
+		r.sendBatch(rpc.NewCaller(ctx), routes, &rpc.Batch{Requests: own})
 		own = slices.DeleteFunc(own, func(req *partition.Request) bool { return !errors.Is(req.Err, partition.ErrOldID) })
 		for _, req := range own {
 			req.Op.ID = partition.OpID{}
@@ -89,7 +91,8 @@ func (r *Router) BatchNow(ctx context.Context, writes []*partition.Request) {
 }
 
 // sendBatch sends operations that share a primary in one RPC.
-func (r *Router) sendBatch(caller rpc.Caller, routes *Routes, requests []*partition.Request) {
+func (r *Router) sendBatch(caller rpc.Caller, routes *Routes, batch *rpc.Batch) {
+	requests := batch.Requests
 	for _, req := range requests {
 		if !req.Read {
 			p := routes.PartitionOf(req.Op.Key)
@@ -100,7 +103,7 @@ func (r *Router) sendBatch(caller rpc.Caller, routes *Routes, requests []*partit
 	}
 
 	first := partition.Of(requests[0].Op.Key, len(routes.Table))
-	if err := r.call(caller, routes, first, &rpc.Batch{Requests: requests}); err != nil {
+	if err := r.call(caller, routes, first, batch); err != nil {
 		for _, req := range requests {
 			req.Err = err
 		}
@@ -116,7 +119,12 @@ func (r *Router) sendBatch(caller rpc.Caller, routes *Routes, requests []*partit
 
 // attemptBatch sends operations that share a primary in one RPC, and then retries each failed operation individually.
 func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partition.Request, budget *rpc.ValueBudget) {
-	r.sendBatch(retry.Caller, routes, requests)
+	isRemote := routes.Table[routes.PartitionOf(requests[0].Op.Key)].Primary != r.cfg.Self
+	batch := &rpc.Batch{Requests: requests, IsSparing: isRemote && budget.Memory.WouldRefuse()}
+	r.sendBatch(retry.Caller, routes, batch)
+	if isRemote { // a local primary has charged each value as it read it
+		batch.ChargeResponse(budget.Memory)
+	}
 
 	var retries sync.WaitGroup
 	for _, req := range requests {

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
 	"pipelinedht/partition/wire"
 )
 
@@ -17,7 +18,12 @@ const (
 )
 
 // Batch carries many reads and writes to one node. It is not atomic: each operation has its own outcome.
-type Batch struct{ Requests []*partition.Request }
+type Batch struct {
+	Requests []*partition.Request
+	// IsSparing asks for at most MaxBatchedValue bytes of values in all, because the sender has no memory for more, and
+	// would drop them. It is sent as a size limit of 0 in each read, which releases up to 0.28.0 ignore.
+	IsSparing bool
+}
 
 func (q *Batch) opcode() byte { return 'b' }
 
@@ -53,7 +59,11 @@ func (q *Batch) request(c *wire.Coder) {
 
 		if r.Read {
 			maxBytes := MaxBatchedValue
+			if q.IsSparing {
+				maxBytes = 0
+			}
 			codeRead(c, &r.Op.Key, &maxBytes)
+			q.IsSparing = maxBytes == 0
 		} else {
 			codeOp(c, &r.Op)
 		}
@@ -82,18 +92,42 @@ func (q *Batch) response(c *wire.Coder) {
 }
 
 // ValueBudget limits the total size of the values that one node reads for a batch. It is safe for concurrent use.
-type ValueBudget struct{ used atomic.Int64 } // bytes
+type ValueBudget struct {
+	Memory    *admission.Charge // may be nil
+	IsSparing bool              // see Batch.IsSparing
+	used      atomic.Int64      // bytes
+}
 
-// Fit charges the value to the budget, or leaves it out if it is too large or the budget is spent.
-func (s *ValueBudget) Fit(res *partition.Result) {
-	size := int64(len(res.Record.Value))
-	if size <= MaxBatchedValue {
-		if s.used.Add(size) <= maxBatchReadBytes {
-			return
-		}
-		s.used.Add(-size)
+func (s *ValueBudget) limit() int64 {
+	if s.IsSparing {
+		return MaxBatchedValue
 	}
-	res.LeaveOut(0)
+	return maxBatchReadBytes
+}
+
+// MaxBytes returns the size of the largest value that Fit might keep. A larger one need not be loaded.
+func (s *ValueBudget) MaxBytes() int {
+	if s.Memory.IsRefused() {
+		return 0
+	}
+	return int(min(max(s.limit()-s.used.Load(), 0), MaxBatchedValue))
+}
+
+// Fit charges the value to the budget, or leaves it out if it is too large, the budget is spent or no memory is free. A
+// value that was not loaded counts too, so that a batch whose memory was refused knows how much to wait for.
+func (s *ValueBudget) Fit(res *partition.Result) {
+	size := len(res.Record.Value) + res.Record.LeftOut
+	if size > MaxBatchedValue || !s.spend(size) || !s.Memory.Take(size) {
+		res.LeaveOut(0)
+	}
+}
+
+func (s *ValueBudget) spend(size int) bool {
+	if s.used.Add(int64(size)) <= s.limit() {
+		return true
+	}
+	s.used.Add(-int64(size))
+	return false
 }
 
 // Keep charges the value to the budget as Fit does, and then copies it, so that the result does not pin the store's
@@ -101,4 +135,22 @@ func (s *ValueBudget) Fit(res *partition.Result) {
 func (s *ValueBudget) Keep(res *partition.Result) {
 	s.Fit(res)
 	res.Detach(nil)
+}
+
+// ChargeResponse charges the values that another node has returned to memory, or leaves all of them out.
+func (q *Batch) ChargeResponse(memory *admission.Charge) {
+	leftOut := 0
+	for _, r := range q.Requests {
+		if r.Result.Record.LeftOut <= MaxBatchedValue {
+			leftOut += r.Result.Record.LeftOut
+		}
+	}
+
+	bytes := min(admission.ValueBytes(q.Requests)+leftOut, maxBatchReadBytes)
+	if q.IsSparing && leftOut > 0 {
+		memory.Refuse(bytes)
+	} else if memory.Take(bytes) {
+		return
+	}
+	admission.LeaveOutValues(q.Requests)
 }

@@ -1,6 +1,9 @@
 package wire
 
-import "sync"
+import (
+	"context"
+	"sync"
+)
 
 // MaxCopied is the largest part of a body, in bytes, that is copied for sending. A larger one is sent in place.
 const MaxCopied = 64 << 10
@@ -31,4 +34,19 @@ func Release(body []byte) {
 	if cap(body) > MaxCopied {
 		bodyPool.Put(&body)
 	}
+}
+
+// BacklogKey is the context key under which the transport stores the Backlog of a request's connection.
+type BacklogKey struct{}
+
+// Backlog is the send queue of a connection.
+type Backlog interface{ QueuedBytes() int }
+
+// QueuedBytes returns how many bytes wait to be sent on the connection of the request in ctx, or 0 if that is unknown.
+func QueuedBytes(ctx context.Context) int {
+	backlog, ok := ctx.Value(BacklogKey{}).(Backlog)
+	if !ok {
+		return 0
+	}
+	return backlog.QueuedBytes()
 }

@@ -61,7 +61,7 @@ var layers = []layer{
 		"legacy decodes bytes: open files where those of this release are opened"},
 	{"partition/txn", []string{"partition", "partition/wire"},
 		"txn has no clock, network or store: reach them through its Cluster"},
-	{"partition/rpc", []string{"partition", "partition/txn", "partition/wire"},
+	{"partition/rpc", []string{"partition", "partition/admission", "partition/txn", "partition/wire"},
 		"rpc has requests and responses: the caller is partition/router, the server partition/host"},
 	{"partition/storage", []string{"partition", "partition/legacy", "partition/txn", "partition/wire"},
 		"storage knows only bytes on disk: let partition/host pass in what it needs"},

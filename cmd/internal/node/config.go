@@ -149,6 +149,7 @@ type Config struct {
 	CompareEvery   time.Duration                                                // replica comparison interval; default: daily
 	ChunkBytes     int                                                          // shrinks the chunks of a transfer
 	FeedBytes      int                                                          // shrinks a changefeed's queue
+	ChargeBytes    int                                                          // shrinks the budgets of batches and of replies to peers
 	AfterRead      func()                                                       // injects delays after a key is read
 	ChooseAnchor   func(keys int) int                                           // chooses the key that decides a transaction
 	ShortLogs      bool                                                         // trims the replica and Raft logs early

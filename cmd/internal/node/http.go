@@ -23,6 +23,8 @@ func (n *Node) newHTTPServer() *httpapi.Server {
 		Limits:  n.clients.Limits,
 		Scale:   n.clients.Scale,
 
+		BatchBytes: n.cfg.ChargeBytes,
+
 		AccessLog: n.cfg.AccessLog,
 		Logger:    n.log,
 	})

@@ -30,6 +30,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 			HasSpareSpace: n.capacity.HasRoomForBackups, IndexRoom: n.capacity.IndexRoom, IndexStepDelay: n.cfg.IndexStepDelay,
 			CPUTime: n.cfg.CPUTime, ShortLogs: n.cfg.ShortLogs, CompareEvery: n.cfg.CompareEvery, ListingWorkers: n.clients.ListingWorkers,
 			ChunkBytes: n.cfg.ChunkBytes, FeedBytes: n.cfg.FeedBytes, AfterRead: n.cfg.AfterRead, ChooseAnchor: n.cfg.ChooseAnchor,
+			ShareBytes: n.cfg.ChargeBytes,
 		},
 		Net:            transport.Config{Credentials: n.security.Credentials, Dial: n.cfg.Dial, Label: n.cfg.ClusterLabel},
 		Logger:         n.log,

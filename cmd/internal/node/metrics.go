@@ -114,6 +114,9 @@ func (c collector) collectLimits(s metricSink) {
 	}
 
 	limits := c.n.service.LimitUsage(partitions)
+	if h := c.n.membership().Host(); h != nil {
+		limits["peer_reply_bytes"] = h.ReplyUsage()
+	}
 	if h := c.n.port.handshakes; h != nil {
 		limits["tls_handshakes"] = kv.LimitUsage{Size: int64(h.Limit), Used: h.Queued.Load(), Rejected: h.Dropped.Load()}
 	}

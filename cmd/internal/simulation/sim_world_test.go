@@ -38,8 +38,8 @@ type world struct {
 	upgrades             bool // the nodes begin at the previous feature level, and each restart upgrades one
 
 	// If not zero, these override the Config limits of the same names.
-	chunkBytes, feedBytes int
-	manifestBytes         int64
+	chunkBytes, feedBytes, chargeBytes int
+	manifestBytes                      int64
 
 	jitter          time.Duration // maximum extra one-way latency
 	farZone         time.Duration // extra round-trip time to the zone of n3
@@ -130,6 +130,7 @@ var everyTrait = []trait{
 	{"slow reads", 0.3, hasLoadBursts, func(w *world) { w.slowReads = true }},
 	{"small chunks", 0.7, nil, (*world).shrinkChunks},
 	{"small feeds", 0.6, nil, func(w *world) { w.feedBytes = oneOf(w.random("feeds"), 256, 1<<10, 4<<10) }},
+	{"small budgets", 0.4, hasClients, func(w *world) { w.chargeBytes = oneOf(w.random("budgets"), 16, 64, 1<<10) }},
 	{"small manifests", 0.3, hasDisks, func(w *world) { w.manifestBytes = 1 }},
 	{"watchers", 0.4, canBeWatched, func(w *world) { w.watchers = true }},
 	{"a storm", 0.8, hasPlainLoad, (*world).addStorm},
@@ -355,6 +356,7 @@ func (w *world) build(c *cluster, dir string) (m *machines, members []string) {
 // configure applies the simulation's size limits, choice of anchors and read delays to a node's Config.
 func (w *world) configure(cfg *Config) {
 	cfg.ChunkBytes, cfg.FeedBytes, cfg.ManifestBytes = w.chunkBytes, w.feedBytes, w.manifestBytes
+	cfg.ChargeBytes = w.chargeBytes
 	if hasContendingApps(w) && !w.hotKeyDecides {
 		cfg.ChooseAnchor = func(int) int { return 0 }
 	}

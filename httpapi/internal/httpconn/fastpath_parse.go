@@ -39,6 +39,9 @@ const (
 	// maxSingleDeleteBytes is the largest batch body that the fast path inspects for a single delete. Larger batches go
 	// straight to net/http.
 	maxSingleDeleteBytes = 1 << 10
+	// maxFastAtomicBytes is the largest body of a transaction on the fast path, which reads a body before its handler can
+	// wait for memory.
+	maxFastAtomicBytes = 16 << 10
 )
 
 var plainMethods = []string{
@@ -60,6 +63,8 @@ func (f *fastPath) parse() (size int, form form) {
 	isBatch := f.request.RequestURI == "/db"
 	switch {
 	case isBatch && f.fields.contentLength > maxSingleDeleteBytes:
+		return 0, unsupported
+	case f.fields.contentLength > maxFastAtomicBytes && f.request.RequestURI == "/db?"+syntax.AtomicQuery:
 		return 0, unsupported
 	case size > len(f.in):
 		return size, partial

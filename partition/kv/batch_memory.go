@@ -1,0 +1,148 @@
+package kv
+
+import (
+	"context"
+	"slices"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
+)
+
+// This file charges a batch for its parsed lines, and for the small values that it reads. limits.go has the order in
+// which a batch may wait for the budgets.
+
+const (
+	// The limit on connections covers a batch's first freeLineBytes of parsed lines, and its first SmallValue bytes of
+	// values. Small batches therefore never wait for these budgets.
+	freeLineBytes = 32 << 10
+	// oneByOneBytes is what a batch holds while it reads small values with ReadLarge, and sends them.
+	oneByOneBytes = 3 * SmallValue
+	// minBatchBytes keeps a low Limits.LargeBytes from serializing batches.
+	minBatchBytes = 8 << 20
+)
+
+// ReserveLines waits until the batch may hold parsed lines of the given size. It first releases those reserved before.
+// The batch must not hold a Reservation.
+func (b *Batch) ReserveLines(ctx context.Context, bytes int) (err error) {
+	b.ReleaseLines()
+	if units := b.service.lineUnits(bytes); units > 0 {
+		b.lines, err = admitStream(ctx, b.service.lines, units, b.started)
+	}
+	return err
+}
+
+// TryReserveLines is like ReserveLines, but does not wait. If it returns false, the earlier reservation remains.
+func (b *Batch) TryReserveLines(ctx context.Context, bytes int) bool {
+	units := b.service.lineUnits(bytes)
+	if units <= 0 {
+		return true
+	}
+	hold := b.service.lines.TryAcquire(ctx, units)
+	if hold != nil {
+		b.ReleaseLines()
+		b.lines = hold
+	}
+	return hold != nil
+}
+
+// ReleaseLines releases the memory for parsed lines. Call it before waiting for more lines, so that an idle client holds
+// nothing.
+func (b *Batch) ReleaseLines() {
+	b.lines.Release()
+	b.lines = nil
+}
+
+func (s *Service) lineUnits(bytes int) int { return min(bytes-freeLineBytes, s.batchBytes/2) }
+
+// EndGroup forgets the last group. It returns a function that releases the memory for the group's values, which the
+// caller must call once their results have been sent, or are charged to a Reservation.
+func (b *Batch) EndGroup() (release func()) {
+	values := b.values
+	b.values, b.group = nil, nil
+	return values.Release
+}
+
+// executeGroup executes b.group. If it returns an error, no write was executed.
+//
+// A write's outcome must not wait for memory, or its client might time out without learning it. So a group with writes
+// leaves out the values that do not fit, which are then read one by one. If that is likely, its reads go first, and wait
+// as usual. The keys of a group are distinct, so the order cannot change a result.
+func (b *Batch) executeGroup() error {
+	if !b.hasWrites() {
+		return b.read(b.group)
+	}
+	if !slices.ContainsFunc(b.group, isRead) || !b.service.values.IsScarce() {
+		return b.call(b.group, b.started)
+	}
+
+	if err := b.read(slices.DeleteFunc(slices.Clone(b.group), isWrite)); err != nil {
+		return err
+	}
+	return b.call(slices.DeleteFunc(slices.Clone(b.group), isRead), b.started)
+}
+
+func (b *Batch) hasWrites() bool { return slices.ContainsFunc(b.group, isWrite) }
+
+func isRead(req *partition.Request) bool  { return req.Read }
+func isWrite(req *partition.Request) bool { return !req.Read }
+
+// read executes reads. If their values do not fit, it drops them, waits for memory, and reads them again. Reading them one
+// by one would need no wait, but would multiply the work of a node that is overloaded already.
+func (b *Batch) read(reads []*partition.Request) error {
+	if err := b.call(reads, b.started); err != nil || !b.values.IsRefused() {
+		return err
+	}
+
+	reads = slices.DeleteFunc(slices.Clone(reads), func(req *partition.Request) bool { return req.Err != nil })
+	admission.LeaveOutValues(reads)
+	if err := b.awaitValues(); err != nil {
+		return err
+	}
+	defer b.values.Trim()
+	return b.call(reads, true) // a 503 now would waste both waits
+}
+
+func (b *Batch) awaitValues() error {
+	return b.values.Await(func(values *admission.Budget, bytes int) (*admission.Hold, error) {
+		return admitStream(b.values, values, bytes, b.started)
+	})
+}
+
+// call calls Table.Batch while holding slots of Limits.Requests. If keepsWaiting is set, the wait for them has no timeout.
+func (b *Batch) call(requests []*partition.Request, keepsWaiting bool) error {
+	if len(requests) == 0 {
+		return nil
+	}
+
+	s := b.service
+	slots, err := admitStream(b.values, s.requests, s.slotsFor(len(requests)), keepsWaiting)
+	if err != nil {
+		return err
+	}
+	defer slots.Release()
+	s.table.Batch(b.values, requests)
+	return nil
+}
+
+// releaseValues leaves out the values that the group still holds, and releases their memory once the earlier results have
+// been sent. A batch calls it before it waits for a large value, because batches that hold large values may be waiting
+// for that memory.
+func (b *Batch) releaseValues() {
+	if b.values.IsEmpty() {
+		return
+	}
+	admission.LeaveOutValues(b.group)
+	if b.opts.AwaitSent != nil {
+		b.opts.AwaitSent()
+	}
+	b.values.Release()
+}
+
+// reserveOneByOne makes sure that a batch holds some memory before it reads a small value that was left out. It usually
+// does, for the group's other values. As in executeGroup, a group with writes does not wait.
+func (b *Batch) reserveOneByOne() error {
+	if !b.values.IsEmpty() || b.values.Take(oneByOneBytes) || b.hasWrites() {
+		return nil
+	}
+	return b.awaitValues()
+}
