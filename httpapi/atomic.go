@@ -24,10 +24,6 @@ import (
 // maxAtomicBody limits a transaction's size in bytes, because primaries hold its pending writes (intents) in memory.
 const maxAtomicBody = 1 << 20
 
-// maxFreeAtomicBody is the size in bytes up to which the limit on connections covers a transaction's body and its parsed
-// lines.
-const maxFreeAtomicBody = 4 << 10
-
 var errOtherOpFailed = httpErrorf(http.StatusFailedDependency, "another line has failed: nothing was changed")
 
 // serveAtomic handles a transaction.
@@ -47,8 +43,10 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 
 	t := s.service.NewTransaction(callerOf(s.service, r), 0)
 	defer t.Close()
-	if err := t.ReserveLines(r.Context(), parsedAtomicBytes(r.ContentLength)); err != nil {
-		return err
+	if r.ContentLength <= maxAtomicBody { // readBody rejects a longer one
+		if err := t.ReserveLines(r.Context(), int(r.ContentLength)); err != nil {
+			return err
+		}
 	}
 	body, release, err := s.keys.limiter.readBody(w, r, maxAtomicBody, "transaction")
 	defer release()
@@ -97,18 +95,6 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 
 func isReadOnly(lines []batchLine) bool {
 	return !slices.ContainsFunc(lines, func(line batchLine) bool { return line.Op.Kind != 0 })
-}
-
-// parsedAtomicBytes returns the memory to reserve for a transaction whose body has the given length, which is negative if
-// it is unknown. Beyond kv.SmallValue, the body is charged as a large value.
-func parsedAtomicBytes(length int64) int {
-	switch {
-	case length < 0:
-		length = kv.SmallValue
-	case length <= maxFreeAtomicBody || length > maxAtomicBody:
-		return 0
-	}
-	return blockBytes(int(min(length, kv.SmallValue)), txn.MaxLines)
 }
 
 // parseLines parses body, makes its operations those of t, and returns them. An error identifies the first invalid line.

@@ -155,6 +155,13 @@ func (h *Hold) Release() {
 	b.advanceLocked()
 }
 
+// Shrink returns the units beyond the given number to the Budget. It does nothing on a nil Hold.
+func (h *Hold) Shrink(units int) {
+	if h != nil && units < h.units {
+		h.resize(max(units, 0))
+	}
+}
+
 // overdraw acquires units even if they are not free.
 func (b *Budget) overdraw(ctx context.Context, units int) *Hold {
 	h := b.newHold(ctx, units)

@@ -43,32 +43,26 @@ func NewKeyBudget(perKey int) *KeyBudget {
 }
 
 // Admit acquires a slot for a request that uses the given distinct keys. It fails like Budget.Admit.
-func (b *KeyBudget) Admit(ctx context.Context, keys []string) (KeyHold, error) {
-	return b.AdmitSlots(ctx, keys, 1)
-}
-
-// AdmitSlots is like Admit, for a request that counts as several.
-func (b *KeyBudget) AdmitSlots(ctx context.Context, keys []string, slots int) (h KeyHold, err error) {
-	slots = min(slots, b.contended.capacity)
+func (b *KeyBudget) Admit(ctx context.Context, keys []string) (h KeyHold, err error) {
 	h.budget = b
 	isDirect := b.tryUseDirectly(keys)
 	if isDirect {
 		h.directKeys = keys
 	} else {
-		h.contended = b.contended.TryAcquire(ctx, slots)
+		h.contended = b.contended.TryAcquire(ctx, 1)
 	}
 
 	if !isDirect && h.contended == nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, Timeout) // for both queues together
 		defer cancel()
-		h.contended, err = b.contended.Admit(ctx, slots)
+		h.contended, err = b.contended.Admit(ctx, 1)
 		if err != nil {
 			return KeyHold{}, err
 		}
 	}
 
-	h.slot, err = b.all.Admit(ctx, slots)
+	h.slot, err = b.all.Admit(ctx, 1)
 	if err != nil {
 		h.Release()
 		return KeyHold{}, err
@@ -98,6 +92,9 @@ func (b *KeyBudget) tryUseDirectly(keys []string) bool {
 	}
 	return true
 }
+
+// IsContended reports whether the request may queue at its primary, behind others for the same key.
+func (h KeyHold) IsContended() bool { return h.contended != nil }
 
 // Release returns the slot. It must be called exactly once after Admit has succeeded.
 func (h KeyHold) Release() {

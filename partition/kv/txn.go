@@ -17,10 +17,6 @@ import (
 // of Limits.LargeBytes, except on a large node, where Service.results is a separate budget.
 const maxTransactionSlots = 2
 
-// runningLineBytes is the memory that each operation of a running transaction takes at its coordinator and its primary,
-// besides its key and value.
-const runningLineBytes = 2 << 10
-
 // Transaction is a set of operations on distinct keys that take effect together or not at all. Operations are added one
 // at a time, so that a validation error identifies its operation.
 type Transaction struct {
@@ -82,70 +78,6 @@ func (t *Transaction) Add(op *BatchOp) error {
 	return nil
 }
 
-// ReserveLines waits until the transaction may hold a body and its parsed lines of the given size. A server calls it
-// before it reads the body, and must then call Close. The memory is released once the transaction has a slot, which covers
-// it from then on.
-func (t *Transaction) ReserveLines(ctx context.Context, bytes int) (err error) {
-	if units := t.service.lineUnits(bytes); units > 0 {
-		t.parsed, err = t.service.lines.Admit(ctx, units)
-	}
-	return err
-}
-
-// MayJoinBacklog reports whether the transaction has reserved lines, and might keep them while it queues for a hot key.
-// A long backlog would then take all the memory for lines. The server must prevent that with AwaitSlot.
-func (t *Transaction) MayJoinBacklog() bool {
-	return t.parsed != nil && t.service.transactions.HasBacklog()
-}
-
-// AwaitSlot removes all operations and releases their memory, and then waits for the slot that they need. The server must
-// add the same operations again before it calls Commit, which reports any error.
-func (t *Transaction) AwaitSlot(ctx context.Context) {
-	keys, bytes := t.keyNames(), t.bytes
-	t.Reset(0)
-	t.releaseLines()
-	t.admit(ctx, keys, bytes)
-}
-
-func (t *Transaction) releaseLines() {
-	t.parsed.Release()
-	t.parsed = nil
-}
-
-func (t *Transaction) keyNames() []string {
-	keys := make([]string, len(t.lines))
-	for i := range t.lines {
-		keys[i] = string(t.lines[i].Op.Key)
-	}
-	return keys
-}
-
-func (t *Transaction) admit(ctx context.Context, keys []string, bytes int) {
-	if !t.hasSlot && t.slotErr == nil {
-		t.slot, t.slotErr = t.service.transactions.AdmitSlots(ctx, keys, t.service.transactionSlots(len(keys), bytes))
-		t.hasSlot = t.slotErr == nil
-	}
-	t.releaseLines()
-}
-
-// transactionSlots returns how many slots of Service.transactions a transaction needs, so that all running transactions
-// take at most a quarter of Limits.LargeBytes. With the default limits, each needs one. Beyond SmallValue, the bytes of
-// its keys and values are charged as a large value.
-func (s *Service) transactionSlots(lines, bytes int) int {
-	slots := max(s.limits.Requests/4*5/4/s.scale.Work, 1)
-	slotBytes := max(s.limits.LargeBytes/4/slots, SmallValue)
-	return 1 + (lines*runningLineBytes+2*min(bytes, SmallValue))/slotBytes
-}
-
-// Close releases what ReserveLines and AwaitSlot have acquired, unless Commit has done so.
-func (t *Transaction) Close() {
-	t.releaseLines()
-	if t.hasSlot {
-		t.slot.Release()
-		t.hasSlot = false
-	}
-}
-
 // Commit executes the operations. A failed condition is not an error; the response then has Committed set to false.
 // idempotencyKey may be empty. Commit grows memory to cover the values in the response, and the caller must release it.
 func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory *Reservation) (txn.Response, error) {
@@ -161,11 +93,12 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 		reads = reads || line.Get
 	}
 
-	t.admit(ctx, keys, t.bytes)
+	t.parsed.Shrink(s.lineUnits(transactionBytes(len(t.lines), t.bytes)))
+	t.admit(ctx, keys)
+	defer t.Close()
 	if t.slotErr != nil {
 		return txn.Response{}, t.slotErr
 	}
-	defer t.Close()
 
 	if reads { // reserve memory for the results; s.readers caps the total
 		reader, err := s.readers.Admit(ctx, keys)
@@ -216,4 +149,12 @@ func writeResultOf(resp *txn.Response, err error) WriteResult {
 		result.Outcome = resp.Results[0].Outcome
 	}
 	return result
+}
+
+func (t *Transaction) keyNames() []string {
+	keys := make([]string, len(t.lines))
+	for i := range t.lines {
+		keys[i] = string(t.lines[i].Op.Key)
+	}
+	return keys
 }
