@@ -53,13 +53,9 @@ func (c *Client) Update(ctx context.Context, keys []string, f func(values map[st
 			return changes, err
 		})
 
-		took := time.Since(start)
-		if took >= maxConflictBackoff {
-			held.end() // queue again, or else the whole backlog would soon retry at once
-		}
 		maxBackoff = maxConflictBackoff
 		if held.hasWaiters() { // a long pause would hold them all up
-			maxBackoff = min(max(2*took, minConflictBackoff), maxConflictBackoff)
+			maxBackoff = min(max(2*time.Since(start), minConflictBackoff), maxConflictBackoff)
 		}
 		return conflict, err
 	}

@@ -42,10 +42,12 @@ func TestReadModifyWriteChecksVersionOfEveryKeyItRead(t *testing.T) {
 }
 
 // clientOfVersionedKey returns a Client whose node stores the version of one key, and takes a millisecond to respond.
-func clientOfVersionedKey(t *testing.T) *client.Client {
+func clientOfVersionedKey(t *testing.T) *client.Client { return fakeRingClient(t, 6, versionedKey()) }
+
+func versionedKey() http.HandlerFunc {
 	var mu sync.Mutex
 	version := 1
-	return fakeRingClient(t, 6, func(w http.ResponseWriter, r *http.Request) {
+	return func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		o, _ := record.ParseOperation(body)
 		time.Sleep(time.Millisecond)
@@ -62,7 +64,7 @@ func clientOfVersionedKey(t *testing.T) *client.Client {
 			version++
 		}
 		fmt.Fprintf(w, `{"status":200,"key":"k","value":"v","etag":"%d"}`+"\n", version)
-	})
+	}
 }
 
 // updateKey runs an Update of the key "k" that returns changes. It calls during with the number of each attempt.
@@ -258,6 +260,32 @@ func TestBacklogOfSlowUpdatesDoesNotRetryAllAtOnce(t *testing.T) {
 
 		if got := attempts.Load(); got > 4*updates {
 			t.Errorf("%d slow updates took %d attempts", updates, got)
+		}
+	})
+}
+
+// Each client has its own turns, so an Update mostly conflicts with other clients until its turn expires.
+func TestBacklogsOfManyClientsDoNotRetryAllAtOnce(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		const clients, updatesEach = 12, 20
+		node := versionedKey()
+
+		var attempts atomic.Int32
+		work := func(int) {
+			attempts.Add(1)
+			time.Sleep(40 * time.Millisecond)
+		}
+		var callers sync.WaitGroup
+		for range clients {
+			c := fakeRingClient(t, 6, node)
+			for range updatesEach {
+				callers.Go(func() { updateKey(t, c, work, deleteKey) })
+			}
+		}
+		callers.Wait()
+
+		if got := attempts.Load() / (clients * updatesEach); got > clients {
+			t.Errorf("an update took %d attempts on average, want at most one for each of the %d clients", got, clients)
 		}
 	})
 }

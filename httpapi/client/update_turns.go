@@ -43,12 +43,13 @@ type updateTurn struct {
 	turns   *updateTurns
 	key     string // empty if the Update has no turn
 	release func() // may be called after the turn has expired
+	expires time.Time
 }
 
-// await does nothing if the turn is for key, even if it has expired. Otherwise it ends the turn, and waits for one at key,
-// unless key is empty. The caller must call end.
+// await does nothing while the Update has the turn at key. Otherwise it ends the turn, and waits for one at key, unless key
+// is empty. If Updates kept retrying after their turns, the whole backlog would soon retry at once. The caller must call end.
 func (t *updateTurn) await(ctx context.Context, key string, w *waiter) error {
-	if key == t.key {
+	if key == t.key && time.Now().Before(t.expires) {
 		return nil
 	}
 	t.end()
@@ -67,7 +68,7 @@ func (t *updateTurn) await(ctx context.Context, key string, w *waiter) error {
 		turns.leave()
 		u.add(key, -1)
 	}
-	t.key = key
+	t.key, t.expires = key, time.Now().Add(maxConflictBackoff)
 	expiry := time.AfterFunc(maxConflictBackoff, leave)
 	t.release = func() {
 		if expiry.Stop() {

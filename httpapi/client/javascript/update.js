@@ -58,8 +58,8 @@ class Update {
 	}
 
 	/**
-	 * Waits for a turn at a key, and then retries conflicts on that key without queueing again. An attempt that outlasts a turn
-	 * does queue again, or else the whole backlog would soon retry at once.
+	 * Waits for a turn at a key, and then retries conflicts on that key while the turn lasts. If updates kept retrying after
+	 * their turns, the whole backlog would soon retry at once.
 	 * @param {Change} change
 	 * @param {RetryTurns} turns
 	 * @param {string} key
@@ -68,9 +68,10 @@ class Update {
 		const endTurn = await turns.take(key, this.#until, this.#signal)
 		if (!endTurn && this.#conflict) throw this.#conflict
 
+		const expiresAt = now() + hungAfter
 		try {
 			let nextKey = await this.#step(change)
-			while (nextKey === key && this.#took < hungAfter) {
+			while (nextKey === key && now() < expiresAt) {
 				if (turns.hasWaiters(key)) this.#backoff = Math.min(this.#backoff, 2 * this.#took) // A long pause would hold them all up.
 				nextKey = await this.#step(change)
 			}

@@ -739,7 +739,7 @@ class Updater {
 	#turns = new RetryTurns()
 
 	/** Resolves to the seconds that the update took. */
-	async update(during = () => {}, timeout = 60) {
+	async update(during = () => {}, timeout = 60, turns = this.#turns) {
 		const begun = now()
 		const read = () => ({ lines: [{ status: 200, value: "", etag: `${this.version}` }] })
 		const commit = ([{ version }]) => {
@@ -748,7 +748,7 @@ class Updater {
 		}
 		const remote = run => argument => sleep(this.distance).then(() => run(argument)).finally(() => sleep(this.distance))
 		const change = async () => ({ k: (await during()) ?? "v" })
-		await new Update({ atomic: remote(commit) }, { timeout, send: remote(read) }, ["k"]).run(change, this.#turns)
+		await new Update({ atomic: remote(commit) }, { timeout, send: remote(read) }, ["k"]).run(change, turns)
 		return now() - begun
 	}
 }
@@ -823,6 +823,22 @@ test("does not retry a backlog of slow updates all at once", async t => {
 	await slow
 
 	assert.ok(attempts < 120, `30 slow updates took ${attempts} attempts`)
+})
+
+test("does not retry the backlogs of many tables all at once", async t => {
+	const advance = simulateTime(t)
+	const updater = Object.assign(new Updater(), { distance: 0.001 })
+	let attempts = 0
+	function work() {
+		attempts++
+		return sleep(0.04)
+	}
+	const tables = Array.from({ length: 12 }, () => new RetryTurns())
+	const updates = Promise.all(tables.flatMap(turns => Array.from({ length: 20 }, () => updater.update(work, 60, turns))))
+	await advance(30)
+	await updates
+
+	assert.ok(attempts / 240 < tables.length, `an update took ${attempts / 240} attempts on average`)
 })
 
 for (const timeout of [60, 0.1]) {
