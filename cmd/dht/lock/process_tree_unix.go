@@ -3,10 +3,14 @@
 package lock
 
 import (
+	"bytes"
 	"maps"
 	"os"
+	"strconv"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // processTree holds a process and its known descendants, keyed by process ID.
@@ -17,7 +21,7 @@ type processTree map[int]*os.Process
 
 // scan drops the processes that have exited, and adds the descendants of the others.
 func (t processTree) scan() {
-	maps.DeleteFunc(t, func(_ int, p *os.Process) bool { return p.Signal(syscall.Signal(0)) != nil })
+	maps.DeleteFunc(t, func(_ int, p *os.Process) bool { return !isRunning(p) })
 	if len(t) == 0 {
 		return
 	}
@@ -39,6 +43,27 @@ func (t processTree) scan() {
 		}
 	}
 }
+
+// findOrphans returns the processes that have inherited the environment variable marker. scan cannot find them if their
+// parent has died first, as after Ctrl-C or SIGKILL. It omits daemons, which have their own session, and needs Linux's /proc.
+func findOrphans(marker string) processTree {
+	orphans := processTree{}
+	ownSession, _ := unix.Getsid(0)
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		id, err := strconv.Atoi(entry.Name())
+		if session, _ := unix.Getsid(id); err != nil || session != ownSession {
+			continue
+		}
+		environment, _ := os.ReadFile("/proc/" + entry.Name() + "/environ") // empty for another user's process
+		if bytes.Contains(environment, []byte(marker)) {
+			orphans[id], _ = os.FindProcess(id)
+		}
+	}
+	return orphans
+}
+
+func isRunning(p *os.Process) bool { return p.Signal(syscall.Signal(0)) == nil }
 
 // stop sends SIGTERM to all processes and waits for them. It kills those that are left after killDelay.
 func (t processTree) stop() {

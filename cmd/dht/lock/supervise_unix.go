@@ -4,12 +4,15 @@ package lock
 
 import (
 	"context"
+	"crypto/rand"
+	"maps"
 	"os"
 	"os/exec"
 	"os/signal"
 	"runtime"
 	"slices"
 	"syscall"
+	"time"
 
 	"pipelinedht/cmd/dht/term"
 )
@@ -17,13 +20,16 @@ import (
 // lockStopHelp is the platform-specific part of dht lock's help: how COMMAND is stopped and signalled.
 const lockStopHelp = `If the lock
 is lost, COMMAND and its child processes get SIGTERM, and are killed 5 seconds later. Signals are forwarded to COMMAND.
-If SIGTERM ends COMMAND, its remaining children are stopped in the same way before the lock is released.`
+If COMMAND ends after SIGTERM, or within 5 seconds of another signal, its remaining children are stopped in the same way
+before the lock is released.`
 
 // supervise runs a command, and stops it when ctx is done. It also stops the command's descendants, because a
 // terminated shell script would leave its current child running without the lock.
 //
 // Signals are forwarded to the command, except for Ctrl-C and Ctrl-\ in a terminal. The command receives those
 // directly, and many programs skip their cleanup on a second signal.
+//
+// A command that ends by itself may leave a daemon behind, even if it has survived a signal, such as SIGHUP to reload.
 func supervise(ctx context.Context, cmd *exec.Cmd) error {
 	fromTerminal := []os.Signal{syscall.SIGINT, syscall.SIGQUIT}
 	signals := make(chan os.Signal, 8)
@@ -38,6 +44,8 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 	runtime.LockOSThread() // Pdeathsig fires when the thread that started the command exits
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = terminateWithParent()
+	marker := "PIPELINEDHT_JOB=" + rand.Text()
+	cmd.Env = append(cmd.Environ(), marker)
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -46,21 +54,44 @@ func supervise(ctx context.Context, cmd *exec.Cmd) error {
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
 
+	var isTerminated bool           // SIGTERM found the command running, so tree has its children
+	var signalAged <-chan time.Time // fires killDelay after the last signal; nil if no signal is that recent
 	for {
 		select {
 		case s := <-signals:
-			if s == syscall.SIGTERM {
-				tree.scan() // find the children now; they are reparented when the command exits
+			tree.scan() // find the children now; they are reparented when the command exits
+			if s == syscall.SIGTERM && tree[cmd.Process.Pid] != nil && isRunning(cmd.Process) {
+				isTerminated = true
 			}
+			signalAged = time.After(killDelay)
 			if !hasTerminal || !slices.Contains(fromTerminal, s) {
 				_ = cmd.Process.Signal(s) // the command may have exited
+			}
+		case <-signalAged:
+			if !isTerminated && isRunning(cmd.Process) {
+				tree, signalAged = processTree{cmd.Process.Pid: cmd.Process}, nil
 			}
 		case <-ctx.Done():
 			tree.stop()
 			return <-exited
 		case err := <-exited:
+			wasKilled := cmd.ProcessState != nil && !cmd.ProcessState.Exited()
+			orphans := findOrphans(marker)
+			if len(orphans) > 0 && !isTerminated && (wasKilled || signalAged != nil || arrivesSoon(signals)) {
+				maps.Copy(tree, orphans)
+			}
 			tree.stop()
 			return err
 		}
+	}
+}
+
+// arrivesSoon waits briefly for a signal. If Ctrl-C ends a command at once, its exit can be reported before the signal.
+func arrivesSoon(signals <-chan os.Signal) bool {
+	select {
+	case <-signals:
+		return true
+	case <-time.After(100 * time.Millisecond):
+		return false
 	}
 }

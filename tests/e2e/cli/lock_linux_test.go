@@ -1,0 +1,103 @@
+//go:build e2e
+
+package cli_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// workerScript stands for a job's child process. It creates the file "ready", and runs until it gets SIGTERM or the file
+// "released" appears. It then prints whether the lock $KEY is still held.
+const workerScript = `
+trap 'trap "" TERM; sleep 0.2; stop=yes' TERM
+touch ready
+for i in $(seq 1200); do [ "$stop" ] || [ -e released ] || sleep 0.05; done
+dht get "$KEY" >/dev/null && echo stopped || echo survived
+`
+
+const (
+	awaitWorker = `until [ -e ready ]; do sleep 0.01; done; `
+	startWorker = `sh worker & ` + awaitWorker
+)
+
+func TestCLILockStopsWorkerOnlyIfJobIsInterrupted(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "setsid")
+	n := harness.Start(t, "peer1", "--partitions", "4")
+
+	const (
+		startOrphan   = `(sh worker &); ` + awaitWorker
+		startDaemon   = `(setsid sh worker &); ` + awaitWorker
+		startDetached = `setsid sh worker & ` + awaitWorker // only its parent shows that it belongs to the job
+		// This job runs until the five seconds after the signal are over.
+		outlastSignal = `for i in $(seq 70); do sleep 0.1; done`
+		// dht resumes only after the job has died.
+		freezeLock = `(trap '' TERM; touch frozen; sleep 0.3; kill -CONT $PPID) & until [ -e frozen ]; do sleep 0.01; done; kill -STOP $PPID; `
+	)
+	cases := []struct{ name, job, want string }{
+		{"SIGHUP", startDetached + `kill -HUP $PPID; wait`, "stopped"},
+		{"SIGINT", startDetached + `kill -INT $PPID; wait`, "stopped"},
+		{"SIGQUIT", startDetached + `trap 'exit 1' QUIT; kill -QUIT $PPID; wait`, "stopped"},
+		{"SIGUSR1", startDetached + `kill -USR1 $PPID; wait`, "stopped"},
+		{"SIGUSR2", startDetached + `kill -USR2 $PPID; wait`, "stopped"},
+		{"cleanup after a signal", startDetached + `trap 'sleep 0.5; exit 0' HUP; kill -HUP $PPID; wait`, "stopped"},
+		{"orphan and a signal", startOrphan + `trap 'exit 0' HUP; kill -HUP $PPID; sleep 60 & wait`, "stopped"},
+		{"killed job", startWorker + `kill -KILL $$`, "stopped"},
+		{"SIGTERM to the group", startWorker + freezeLock + `kill -TERM 0`, "stopped"},
+		{"trapped SIGTERM to the group", startWorker + freezeLock + `trap 'exit 1' TERM; kill -TERM 0`, "stopped"},
+		{"late end after SIGTERM", startWorker + `trap : TERM; kill -TERM $PPID; ` + outlastSignal, "stopped"},
+		{"second signal", startDetached + `trap : HUP; kill -HUP $PPID; ` + outlastSignal + `; kill -USR1 $PPID; wait`, "stopped"},
+
+		{"success", startWorker + `exit 0`, "survived"},
+		{"failure", startWorker + `exit 130`, "survived"},
+		{"late end after SIGHUP", startWorker + `trap : HUP; kill -HUP $PPID; ` + outlastSignal, "survived"},
+		{"orphan and SIGTERM", startOrphan + `kill -TERM $PPID; exec sleep 60`, "survived"},
+		{"daemon of a killed job", startDaemon + `kill -KILL $$`, "survived"},
+	}
+
+	// All jobs run at once, because they mostly wait.
+	var all string
+	dirs := make([]string, len(cases))
+	for i, c := range cases {
+		dirs[i] = jobDir(t, c.job)
+		all += fmt.Sprintf(`(cd %q; export KEY=%d; env --default-signal setsid -w dht lock $KEY -- sh job; touch released) | cat >%[1]q/out &`+"\n", dirs[i], i)
+	}
+	harness.Shell(t, `export PATH="$2:$PATH" DHT_ADDR="$1"; ln -s "$0" "$2/dht"; `+all+"wait", n.Address(), t.TempDir())
+
+	for i, c := range cases {
+		got, err := os.ReadFile(filepath.Join(dirs[i], "out"))
+		if err != nil || string(got) != c.want+"\n" {
+			t.Errorf("%s: the worker printed %q (%v), want %q", c.name, got, err, c.want)
+		}
+	}
+}
+
+// jobDir returns a new directory with the scripts "job" and "worker".
+func jobDir(t *testing.T, job string) string {
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, "job"), []byte(job), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "worker"), []byte(workerScript), 0o600))
+	return dir
+}
+
+// Ctrl-C reaches the script and dht at the same time. A script's background processes ignore it.
+func TestCLILockStopsWorkerButNoOtherJobAfterCtrlC(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	for _, trap := range []string{"", "trap 'exit 1' INT; "} {
+		s := startSession(t, "bash", n)
+		s.run(`dht lock other -- sh -c 'touch other; until [ -e done ] || [ ! -e other ]; do sleep 0.05; done' & until [ -e other ]; do sleep 0.01; done`)
+
+		dir := jobDir(t, trap+startWorker+"echo started; wait")
+		s.typeUntil(fmt.Sprintf("cd %q; KEY=k dht lock k -- sh job; touch released; cd -; touch done; wait $!; show $?\n", dir), "started")
+		if status := s.words("\x03"); status != "<0>" {
+			t.Errorf("the job of another lock ended with the status %s, want 0", status)
+		}
+		s.typeUntil("", "stopped")
+	}
+}
