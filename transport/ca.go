@@ -176,6 +176,7 @@ func readTrustStore(files []reload.File, atStartup bool) (*trustStore, error) {
 	cert, key := &files[ownCertFile], &files[ownKeyFile]
 	if a.own, fileErr = tls.X509KeyPair(cert.Text, key.Text); fileErr != nil {
 		fileErr = cert.WrapError(0, fmt.Errorf("tls.crt and tls.key: %w", cmp.Or(cert.Err, key.Err, fileErr)))
+		fileErr = cmp.Or(key.EncryptedKeyError(), fileErr)
 	}
 
 	a.nodeCAs, err = files[nodeCAFile].Certificates()

@@ -53,6 +53,7 @@ func loadTLS(files []reload.File, previous **clientTLS) (*clientTLS, error) {
 	own, loadErr := tls.X509KeyPair(files[0].Text, files[1].Text)
 	if loadErr != nil {
 		loadErr = files[0].WrapError(0, fmt.Errorf("certificate and key: %w", cmp.Or(files[0].Err, files[1].Err, loadErr)))
+		loadErr = cmp.Or(files[1].EncryptedKeyError(), loadErr)
 		if previous == nil {
 			return nil, loadErr
 		}

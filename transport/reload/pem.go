@@ -49,6 +49,15 @@ func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 	return certificates, errs
 }
 
+// EncryptedKeyError returns an error if the file has an encrypted private key, and otherwise nil. crypto/tls would only
+// say that it cannot parse the key.
+func (f *File) EncryptedKeyError() error {
+	if !bytes.Contains(f.Text, []byte("ENCRYPTED")) { // in the type of a PKCS #8 block, or in a header of an older one
+		return nil
+	}
+	return f.WrapError(0, errors.New("the private key is encrypted, which is not supported: openssl pkey -in FILE -out NEW_FILE decrypts it"))
+}
+
 // errCorruptBlock reports a PEM block that pem.Decode has skipped.
 var errCorruptBlock = errors.New("the certificate or key here is ignored, because its PEM encoding is invalid")
 
