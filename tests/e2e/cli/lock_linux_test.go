@@ -14,10 +14,10 @@ import (
 // workerScript stands for a job's child process. It creates the file "ready", and runs until it gets SIGTERM or the file
 // "released" appears. It then prints whether the lock $KEY is still held.
 const workerScript = `
-trap 'trap "" TERM; sleep 0.2; stop=yes' TERM
+trap 'trap "" TERM; sleep 1; stop=yes' TERM
 touch ready
 for i in $(seq 1200); do [ "$stop" ] || [ -e released ] || sleep 0.05; done
-dht get "$KEY" >/dev/null && echo stopped || echo survived
+[ "$(curl -s "$DHT_ADDR/db/$KEY")" ] && echo stopped || echo survived
 `
 
 const (
@@ -27,6 +27,7 @@ const (
 
 func TestCLILockStopsWorkerOnlyIfJobIsInterrupted(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "curl")
 	harness.Need(t, "setsid")
 	n := harness.Start(t, "peer1", "--partitions", "4")
 
@@ -65,9 +66,9 @@ func TestCLILockStopsWorkerOnlyIfJobIsInterrupted(t *testing.T) {
 	dirs := make([]string, len(cases))
 	for i, c := range cases {
 		dirs[i] = jobDir(t, c.job)
-		all += fmt.Sprintf(`(cd %q; export KEY=%d; env --default-signal setsid -w dht lock $KEY -- sh job; touch released) | cat >%[1]q/out &`+"\n", dirs[i], i)
+		all += fmt.Sprintf(`(cd %q; export KEY=%d; env --default-signal setsid -w "$0" lock $KEY -- sh job; touch released) | cat >%[1]q/out &`+"\n", dirs[i], i)
 	}
-	harness.Shell(t, `export PATH="$2:$PATH" DHT_ADDR="$1"; ln -s "$0" "$2/dht"; `+all+"wait", n.Address(), t.TempDir())
+	harness.Shell(t, `export DHT_ADDR="$1"; `+all+"wait", n.Address())
 
 	for i, c := range cases {
 		got, err := os.ReadFile(filepath.Join(dirs[i], "out"))
@@ -88,6 +89,7 @@ func jobDir(t *testing.T, job string) string {
 // Ctrl-C reaches the script and dht at the same time. A script's background processes ignore it.
 func TestCLILockStopsWorkerButNoOtherJobAfterCtrlC(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "curl")
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	for _, trap := range []string{"", "trap 'exit 1' INT; "} {
 		s := startSession(t, "bash", n)
