@@ -110,9 +110,23 @@ function operationOf(given) {
 		return { by: "1", ...operation, ttl: ttlOf(ttl) }
 	}
 	if (fields.by || fields.min || fields.max) throw new TypeError('by, min and max need op: "add"')
-	if (op !== "put") return { ...operation, ttl: ttlOf(ttl || null) }
+	if (op !== "put") return warnOfIgnored({ ...operation, ttl: ttlOf(ttl || null) }, value)
 	// Operations are often made from the rows of a table, where an empty cell means no ttl.
 	return { ...operation, value: "value" in given ? checkValue(value) : "", ttl: putTTLOf(ttl === "" ? null : ttl) }
+}
+
+/**
+ * Warns of fields that look like a condition or a renewal, but have no effect. Returns the operation.
+ * @param {Operation} operation
+ * @param {unknown} value
+ */
+function warnOfIgnored(operation, value) {
+	const { op, ttl } = operation
+	const isRead = op === "check" || op === "get"
+	const hasValue = value instanceof Uint8Array ? value.length > 0 : (value ?? "") !== ""
+	if (hasValue && (isRead || op === "delete")) warn(`a ${op} ignores its value, and does not compare it: for a condition, give version`)
+	if (ttl !== undefined && isRead) warn(`a ${op} ignores its ttl, and renews nothing: use renew, or a put`)
+	return operation
 }
 
 /**

@@ -163,6 +163,26 @@ test("warns once of what may have another meaning", async t => {
 	}
 })
 
+test("warns of a value or ttl that an operation ignores, and still runs the operation", async t => {
+	const { mock } = t.mock.method(console, "warn", () => {})
+	const key = t.name
+	await table.batch([{ op: "get", key, value: "", ttl: null }, { op: "delete", key, value: null }, { op: "delete", key, value: new Uint8Array() }])
+	assert.equal(mock.callCount(), 0)
+
+	await table.put(key, "v")
+	for (const [operation, message] of [
+		[{ op: "check", key, version: "*", value: "other" }, /a check ignores its value/],
+		[{ op: "check", key, version: "*", ttl: 60 }, /a check ignores its ttl/],
+		[{ op: "get", key, value: "other" }, /a get ignores its value/],
+		[{ op: "get", key, ttl: 60 }, /a get ignores its ttl/],
+		[{ op: "delete", key, value: "other" }, /a delete ignores its value/],
+	]) {
+		await table.atomic([operation])
+		assert.match(mock.calls.at(-1).arguments[0], message)
+	}
+	assert.equal(await table.get(key), null)
+})
+
 test("gives the errors in a batch their codes", async t => {
 	const [error] = await table.batch([{ op: "add", key: t.name, max: 0 }])
 	assert.equal(error.code, "out_of_bounds")

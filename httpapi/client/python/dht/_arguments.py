@@ -57,7 +57,19 @@ def _checked(given: Union[Op, Add]) -> _Operation:
     if given.op == "add":
         raise TypeError("an add in a batch is dht.Add(key, by)")
     media_type = _header("media_type", given.media_type) if given.media_type else ""
-    return _Operation(_str(given.op), key, _ttl(given.ttl or None), if_match, absent, b"", media_type)
+    operation = _Operation(_str(given.op), key, _ttl(given.ttl or None), if_match, absent, b"", media_type)
+    _warn_of_ignored(operation, getattr(given, "value", None))
+    return operation
+
+
+def _warn_of_ignored(operation: _Operation, value: object) -> None:
+    """Warns of fields that look like a condition or a renewal, but have no effect."""
+    has_value = len(value) > 0 if isinstance(value, (bytes, str, bytearray)) else value is not None
+    if has_value and operation.kind in ("delete", "check", "get"):
+        warnings.warn(f"a {operation.kind} ignores its value, and does not compare it: "
+                      "for a condition, give version")
+    if operation.ttl is not None and operation.kind in ("check", "get"):
+        warnings.warn(f"a {operation.kind} ignores its ttl, and renews nothing: use renew, or a put")
 
 
 def _checked_put(key: str, value: object, ttl: Any, version: object, absent: object,

@@ -134,6 +134,23 @@ class TableTest(unittest.TestCase):
         with self.assertWarnsRegex(UserWarning, "1 second"), self.table.lock(self.key, wait=True):
             pass
 
+    def test_warns_of_an_ignored_value_or_ttl_and_still_runs_the_operation(self) -> None:
+        with warnings.catch_warnings():
+            warnings.simplefilter("error")
+            self.table.batch([dht.Op("get", self.key, "", ttl=0), dht.Op("delete", self.key, None)])
+
+        self.table.put(self.key, "v")
+        for operation, message in [
+            (dht.Op("check", self.key, "other", version="*"), "a check ignores its value"),
+            (dht.Op("check", self.key, ttl=60, version="*"), "a check ignores its ttl"),
+            (dht.Op("get", self.key, "other"), "a get ignores its value"),
+            (dht.Op("get", self.key, ttl=60), "a get ignores its ttl"),
+            (dht.Op("delete", self.key, 7), "a delete ignores its value"),
+        ]:
+            with self.subTest(message), self.assertWarnsRegex(UserWarning, message):
+                self.table.atomic([operation])
+        self.assertNotIn(self.key, self.table)
+
     def test_gives_the_errors_in_a_batch_their_codes(self) -> None:
         error, = self.table.batch([dht.Add(self.key, max=0)])
         self.assertEqual(pickle.loads(pickle.dumps(error)).code, "out_of_bounds")
