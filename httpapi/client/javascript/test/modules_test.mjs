@@ -736,10 +736,10 @@ test("retries a call at once beside writes that are rejected for another reason,
 class Updater {
 	distance = 0.01 // seconds
 	version = 1
-	#turns = new RetryTurns()
+	turns = new RetryTurns()
 
 	/** Resolves to the seconds that the update took. */
-	async update(during = () => {}, timeout = 60, turns = this.#turns) {
+	async update(during = () => {}, timeout = 60, turns = this.turns) {
 		const begun = now()
 		const read = () => ({ lines: [{ status: 200, value: "", etag: `${this.version}` }] })
 		const commit = ([{ version }]) => {
