@@ -156,6 +156,7 @@ func (a *attempt) exchange(fields []field) (*http.Response, error) {
 		a.begin(start)
 	}
 
+	a.restartIdleTimer()
 	resp, err := a.roundTrip(fields)
 	if err != nil {
 		a.end()
@@ -175,6 +176,14 @@ func (a *attempt) exchange(fields []field) (*http.Response, error) {
 		a.body, resp.Body = resp.Body, a
 	}
 	return resp, nil
+}
+
+// restartIdleTimer gives the node time for its next bytes. It always allows for the whole upload, because a node sends
+// the first results of a batch while the rest is still arriving.
+func (a *attempt) restartIdleTimer() {
+	if a.idle != nil {
+		a.idle.Reset(idleTimeout + a.call.uploadTime())
+	}
 }
 
 // wasAbandoned reports whether the attempt timed out or was cancelled before its call had a result.
@@ -286,6 +295,7 @@ func (a *attempt) Read(p []byte) (int, error) {
 		defer a.setWaitingSince(time.Time{})
 	}
 
+	a.restartIdleTimer()
 	n, err := a.body.Read(p)
 	if err == io.EOF && context.Cause(a.ctx) == io.EOF {
 		err = io.ErrUnexpectedEOF // net/http returns the cause, which must not look like the end of the response

@@ -59,6 +59,7 @@ func (r *retrier) hedgeDelay(a *attempt) time.Duration {
 			delay += noQuorumDelay
 		}
 	}
+	delay = max(delay, probeAfter+a.call.uploadTime()) // a hedge would compete with the upload for a slow link
 
 	share := r.shareOf(a.timeLeft)
 	if !r.session.failsOver() && !a.call.isLockRenewal {

@@ -33,6 +33,8 @@ const reportsCorruptionLevel partition.Level = 9
 // corrupt key. Unconditional writes may succeed.
 var errConditionsStall = errors.New("an older node is not completing conditional writes")
 
+var errSlowLink = errors.New("the link to the node is too slow: each upload must send 256 KiB every 10 s")
+
 type batchAttempt struct {
 	ctx     context.Context
 	node    *attempt
@@ -64,6 +66,11 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 	err := stream.run(ctx, func(attemptCtx context.Context, node *attempt) (lastErr error) {
 		ctx, idle := withIdleTimeout(attemptCtx, idleTimeout)
 		defer idle.stop()
+		// With a longer timeout, an older node could give up on a corrupt key first, and its 503 would be retried in vain.
+		mayStall := slices.ContainsFunc(operations, hasCondition) && !reportsCorruption(node)
+		if !mayStall {
+			node.idle = idle.Timer
+		}
 		attempt := &batchAttempt{ctx, node, time.Now(), isRetry}
 		isRetry = true
 
@@ -102,8 +109,11 @@ func executeBatch(ctx context.Context, stream *retrier, operations []record.Oper
 			stream.recordProgress(ctx)
 		}
 		pending = append(retries, pending[received:]...)
-		if errors.Is(lastErr, errIdle) && slices.ContainsFunc(operations, hasCondition) && mayStallOnCorruption(attemptCtx, node) {
+		if errors.Is(lastErr, errIdle) && mayStall && isReady(attemptCtx, node) {
 			return errConditionsStall
+		}
+		if statusOf(lastErr) == http.StatusRequestTimeout { // the link may recover, so return a transient error
+			return &Error{Request: "POST /db", Code: errcode.TooSlow, Err: errSlowLink}
 		}
 		return lastErr
 	})
@@ -125,12 +135,14 @@ func withUnknownWrites(err error) error {
 
 func hasCondition(o record.Operation) bool { return o.IfMatch != "" || o.IfNoneMatch != "" }
 
-// mayStallOnCorruption reports whether a corrupt key could explain why the node did not respond to a batch. It returns
-// false unless the node is ready, because the conditions matter most when a node is frozen or cut off.
-func mayStallOnCorruption(ctx context.Context, node *attempt) bool {
-	if l := node.cluster.layout.Load(); l != nil && l.level >= reportsCorruptionLevel {
-		return false
-	}
+func reportsCorruption(node *attempt) bool {
+	l := node.cluster.layout.Load()
+	return l != nil && l.level >= reportsCorruptionLevel
+}
+
+// isReady probes the node. Only a ready node is assumed to have stalled on a corrupt key, because the conditions matter
+// most when a node is frozen or cut off.
+func isReady(ctx context.Context, node *attempt) bool {
 	_, err := node.probeReady(ctx, lookupTimeout)
 	return err == nil
 }

@@ -351,11 +351,11 @@ func (r *retrier) attemptTimeout() time.Duration {
 	case r.call.timeout != 0:
 		return r.call.timeout
 	case r.policy == ownNode && r.isAwaiting(): // no probe would abort a hedge on a dead connection
-		return idleTimeout + r.call.wait
+		return idleTimeout + r.call.uploadTime() + r.call.wait
 	case r.policy == ownNode && r.failures == 0:
 		return noTimeout
 	}
-	return retryTimeout + r.call.wait
+	return max(retryTimeout, idleTimeout+r.call.uploadTime()) + r.call.wait
 }
 
 // isTransient reports whether a call that failed with err may succeed later or at another node.

@@ -29,6 +29,7 @@ type session struct {
 	toleratesUnknown bool          // the operation handles unknown outcomes, so any write to an unresponsive node may be aborted
 
 	untrusted *certificateFailure // shared by a call and its lookups; nil outside a retry loop
+	idle      *time.Timer         // the operation's idle timer, which each request and each read restarts; may be nil
 }
 
 func (c *Client) session() session {

@@ -8,6 +8,8 @@ import (
 	"net"
 	"runtime"
 	"time"
+
+	"pipelinedht/httpapi/frame"
 )
 
 const (
@@ -28,6 +30,14 @@ const (
 	// wait that overflows 32 bits of seconds.
 	maxWait = time.Hour
 )
+
+// uploadTime returns how much longer than a small request the call may take to reach a healthy node, which responds
+// only then. A node enforces a minimum transfer rate on large bodies. The Client cannot measure the upload instead,
+// because the kernel or a tunnel accepts megabytes at once.
+func (c *call) uploadTime() time.Duration {
+	const timePerByte = 10 * time.Second / (256 << 10)
+	return time.Duration(max(len(c.body)-frame.MaxBody, 0)) * timePerByte
+}
 
 // jittered returns a random duration from half of d to one and a half times d, so that calls that have failed together do
 // not retry together.
