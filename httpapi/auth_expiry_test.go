@@ -2,6 +2,7 @@ package httpapi_test
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -20,6 +21,8 @@ import (
 	"pipelinedht/httpapi/auth"
 	goclient "pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/client/private"
+	"pipelinedht/partition"
+	"pipelinedht/partition/notify"
 	_ "pipelinedht/tests/cleanenv"
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/pipenet"
@@ -28,6 +31,11 @@ import (
 // withMTLS runs a test in simulated time, with a server that accepts the token "secret" and the certificate "web". That
 // certificate expires after a minute.
 func withMTLS(t *testing.T, test func(t *testing.T, ca *harness.CA, ln *pipenet.Listener)) {
+	withMTLSTable(t, func(t *testing.T, ca *harness.CA, ln *pipenet.Listener, _ *fakeTable) { test(t, ca, ln) })
+}
+
+// withMTLSTable is withMTLS for a test that also needs the server's table.
+func withMTLSTable(t *testing.T, test func(t *testing.T, ca *harness.CA, ln *pipenet.Listener, table *fakeTable)) {
 	synctest.Test(t, func(t *testing.T) {
 		defer time.Sleep(time.Hour) // let blocked TLS close alerts time out
 		ca := harness.NewCA(t)
@@ -45,7 +53,7 @@ func withMTLS(t *testing.T, test func(t *testing.T, ca *harness.CA, ln *pipenet.
 		config, _ := certificate.For(nil)
 		config.SessionTicketsDisabled = true // on an unbuffered pipe, a ticket would block the preface of multiplexing
 		f.serve(t, tlsListener{ln, config})
-		test(t, ca, ln)
+		test(t, ca, ln, f.table)
 	})
 }
 
@@ -157,4 +165,80 @@ func TestGoClientKeepsExpiredConnectionForTokenWhenCAChanges(t *testing.T) {
 			t.Errorf("with a token: got %v, want no error", err)
 		}
 	})
+}
+
+func TestGoClientReadsTLSFilesEveryFiveSeconds(t *testing.T) {
+	withMTLS(t, func(t *testing.T, ca *harness.CA, ln *pipenet.Listener) {
+		time.Sleep(58 * time.Second)
+		c := newMTLSClient(t, ca, ln)
+		defer c.Close()
+		ca.Issue("web", time.Hour)
+		_, err := c.Get(t.Context(), "k")
+		harness.Must(t, err)
+
+		time.Sleep(4900 * time.Millisecond)
+		if _, err := c.Get(t.Context(), "k"); err == nil {
+			t.Error("the client has read its files again within five seconds")
+		}
+		time.Sleep(100 * time.Millisecond)
+		_, err = c.Get(t.Context(), "k")
+		harness.Must(t, err)
+	})
+}
+
+// sendCheckpoints keeps the table's watch alive.
+func sendCheckpoints(ctx context.Context, table *fakeTable) {
+	for notify.Sleep(ctx, time.Second) {
+		select {
+		case table.events <- []partition.Event{{Kind: partition.EventSynced, Checkpoint: partition.Checkpoint{Cluster: 1, Stamp: 1}}}:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func TestGoClientAwaitsLateRenewalOnlyInRunningWatchesAndLocks(t *testing.T) {
+	operations := map[string]func(context.Context, *goclient.Client) error{
+		"watch": func(ctx context.Context, c *goclient.Client) error {
+			for _, err := range c.Watch(ctx, goclient.Watching{}) {
+				if err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+		"lock": func(ctx context.Context, c *goclient.Client) error {
+			_, err := c.Lock(ctx, "taken", time.Minute)
+			return err
+		},
+	}
+	for name, operation := range operations {
+		for _, c := range []struct { // the certificate expires after a minute
+			start, renewal, endsFrom, endsBy time.Duration
+			want                             string
+		}{
+			{0, 65 * time.Second, 5 * time.Minute, 5 * time.Minute, "deadline exceeded"},
+			{0, 10 * time.Minute, 2 * time.Minute, 3 * time.Minute, "certificate has expired"},
+			{70 * time.Second, 80 * time.Second, 0, 71 * time.Second, "certificate has expired"},
+		} {
+			withMTLSTable(t, func(t *testing.T, ca *harness.CA, ln *pipenet.Listener, table *fakeTable) {
+				begun := time.Now()
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+				defer cancel()
+				go sendCheckpoints(ctx, table)
+				client := newMTLSClient(t, ca, ln)
+				defer client.Close()
+				_, err := client.Put(ctx, "taken", []byte("v"), goclient.PutOptions{})
+				harness.Must(t, err)
+				defer time.AfterFunc(c.renewal, func() { ca.Issue("web", time.Hour) }).Stop()
+				time.Sleep(c.start)
+
+				err = operation(ctx, client)
+				err = cmp.Or(ctx.Err(), err)
+
+				if end := time.Since(begun); !strings.Contains(fmt.Sprint(err), c.want) || end < c.endsFrom || end > c.endsBy {
+					t.Errorf("%s, %+v: got %v after %v", name, c, err, end)
+				}
+			})
+		}
+	}
 }

@@ -121,6 +121,8 @@ func (a *attempt) send() (*http.Response, error) {
 			if a.token == "" { // a token still works on the open connections, so a retry may succeed
 				err = invalidRequest{err}
 			}
+		} else if a.ctx.Err() == nil && a.sent.Load() && hasExpired(config) {
+			err = fmt.Errorf("%w; %v", err, errExpired) // an upload can break before the node's alert is read
 		}
 		return nil, call.fail(err, a.sent.Load() && !isRefused)
 	}
@@ -138,7 +140,12 @@ func (a *attempt) send() (*http.Response, error) {
 	case resp.StatusCode/100 == 2:
 		return nil, call.fail(errNoNode, true)
 	}
-	return nil, call.responseError(resp, a.node.address)
+
+	err = call.responseError(resp, a.node.address)
+	if hasCode(err, errcode.Unauthenticated) && a.token == "" && hasExpired(config) {
+		err.(*Error).Err = errExpired // for awaitsRenewal
+	}
+	return nil, err
 }
 
 // isDismissal reports whether resp is the 408 that a node sends when it closes an idle connection. The node has not

@@ -135,6 +135,9 @@ func (s session) findCluster(ctx context.Context) (err error) {
 			c.followParent(found.id)
 			return nil
 		}
+		if isInvalidRequest(err) { // such as an expired certificate, which a node that is down must not hide
+			return err
+		}
 		ids = append(ids, found.id)
 		if !hasCode(err, errcode.LeftCluster) {
 			members = append(members, found.node)

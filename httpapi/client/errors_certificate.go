@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync/atomic"
+	"time"
 )
 
 // A call skips a node whose certificate it cannot verify. If the other nodes are down, the call ends with a timeout or
@@ -58,6 +59,13 @@ func certificateErrorOf(err error) *tls.CertificateVerificationError {
 }
 
 var errExpired = errors.New("the client certificate has expired: renew the files in DHT_CERT and DHT_KEY")
+
+// awaitsRenewal reports whether a watch or a wait for a lock, which began at start, should retry after err. They outlast
+// a renewal that is up to retryTimeout late, but fail at once if the certificate had expired before they began.
+func (s session) awaitsRenewal(err error, start time.Time) bool {
+	config := s.cluster.pool.transports().config
+	return errors.Is(err, errExpired) && !expiresBefore(config, start) && !expiresBefore(config, time.Now().Add(-retryTimeout))
+}
 
 // isExpiryAlert reports whether a server has rejected the handshake because the client's certificate has expired. With
 // TLS 1.3, the client learns this only after it has sent its request. crypto/tls does not export the type of an alert.

@@ -152,11 +152,13 @@ func (c *Client) LockHolder(ctx context.Context, key string) (LockHolder, error)
 func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.Time) error {
 	left := func() time.Duration { return max(time.Until(until), 0) }
 	pause := func() bool { return notify.Sleep(ctx, min(retryInterval, left())) }
+	start := time.Now()
+	isFinal := func(err error) bool { return isPermanent(err) && !s.awaitsRenewal(err, start) }
 	for {
 		// A lock means nothing in another cluster, where another client may hold it.
 		clusterID, err := s.currentCluster(ctx)
 		if clusterID == "" {
-			if isPermanent(err) || left() == 0 || !pause() {
+			if isFinal(err) || left() == 0 || !pause() {
 				return err
 			}
 			continue
@@ -171,7 +173,7 @@ func (l *Lock) acquire(ctx context.Context, s session, owner string, until time.
 		}
 		if err != nil {
 			hasRestarted := hasCode(err, errcode.WrongCluster) && !s.failsOver()
-			if (isPermanent(err) && !hasRestarted) || !pause() {
+			if (isFinal(err) && !hasRestarted) || !pause() {
 				return err
 			}
 			token = l.tokenOf(ctx, owner)

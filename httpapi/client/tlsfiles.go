@@ -16,8 +16,8 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// tlsCheckInterval is how long the TLS files are assumed to be unchanged.
-const tlsCheckInterval = 100 * time.Millisecond
+// tlsCheckInterval is how long the TLS files are assumed to be unchanged. On some volumes, each read is a remote call.
+const tlsCheckInterval = 5 * time.Second
 
 // tlsFiles follows the files in DHT_CA, DHT_CERT and DHT_KEY, so that a Client outlives its first certificate.
 //
@@ -42,6 +42,7 @@ func openTLSFiles() *tlsFiles {
 		f.paths["DHT_CERT"], f.paths["DHT_KEY"] = getenv("DHT_CERT"), getenv("DHT_KEY")
 	}
 	f.load()
+	f.checkedAt = time.Now()
 
 	for variable, path := range f.paths {
 		f.paths[variable] = absolutePath(path) // the program may change its directory
@@ -131,6 +132,10 @@ func (f *tlsFiles) parse() (*tls.Config, error) {
 
 	if certificate, isSet := f.texts["DHT_CERT"]; isSet {
 		pair, err := tls.X509KeyPair(certificate, f.texts["DHT_KEY"])
+		if err != nil && bytes.Contains(f.texts["DHT_KEY"], []byte("ENCRYPTED")) {
+			return nil, fmt.Errorf("DHT_KEY: %s: the private key is encrypted, which is not supported: "+
+				"openssl pkey -in FILE -out NEW_FILE decrypts it", f.paths["DHT_KEY"])
+		}
 		if err != nil {
 			return nil, fmt.Errorf("DHT_CERT and DHT_KEY: %w", err)
 		}
@@ -150,6 +155,8 @@ func isEarly(cfg *tls.Config) bool {
 	return len(cfg.Certificates) > 0 && cfg.Certificates[0].Leaf != nil && time.Now().Before(cfg.Certificates[0].Leaf.NotBefore)
 }
 
-func hasExpired(cfg *tls.Config) bool {
-	return len(cfg.Certificates) > 0 && cfg.Certificates[0].Leaf != nil && time.Now().After(cfg.Certificates[0].Leaf.NotAfter)
+func hasExpired(cfg *tls.Config) bool { return expiresBefore(cfg, time.Now()) }
+
+func expiresBefore(cfg *tls.Config, t time.Time) bool {
+	return cfg != nil && len(cfg.Certificates) > 0 && cfg.Certificates[0].Leaf != nil && t.After(cfg.Certificates[0].Leaf.NotAfter)
 }

@@ -36,10 +36,14 @@ const watchIdleTimeout = 45 * time.Second
 func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, error] {
 	return func(yield func(record.Event, error) bool) {
 		wt := watcher{retrier: c.session().fork().longRetrier(), since: w.Since}
+		start := time.Now()
 		err := wt.run(ctx, func(ctx context.Context, node *attempt) error {
 			err := wt.stream(ctx, node, w.Prefix, yield)
 			if wt.hasEvent && hasCode(err, errcode.NodesMissing) {
 				wt.awaitQuorum()
+			}
+			if wt.session.awaitsRenewal(err, start) {
+				return &Error{Request: "GET /db", Err: errExpired} // unlike err, this is transient
 			}
 			return err
 		})

@@ -17,14 +17,14 @@ func TestCommandsOutliveFirstCertificate(t *testing.T) {
 	ca.Issue("node", time.Hour)
 	n := harness.Start(t, "peer1", "--partitions", "4",
 		"--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"), "--tls-ca", ca.File("ca.crt"))
-	ca.Issue("web", 4*time.Second)
+	ca.Issue("web", 8*time.Second)
 
 	var commands sync.WaitGroup
 	for line, want := range map[string]string{
-		`"$0" lock l --ttl 3s -- sh -c 'sleep 7; echo done'`: "done",
-		`"$0" bench -t 5s --keys 10 -c 1`:                    "requests/s",
+		`"$0" lock l --ttl 3s -- sh -c 'sleep 11; echo done'`: "done",
+		`"$0" bench -t 9s --keys 10 -c 1`:                     "requests/s",
 		// The watch ends when it prints a value to the closed pipe.
-		`(sleep 5; while "$0" put k v; do sleep 0.1; done) >/dev/null & "$0" watch k | head -n 1; kill $!`: "put\tk\tv",
+		`(sleep 9; while "$0" put k v; do sleep 0.1; done) >/dev/null & "$0" watch k | head -n 1; kill $!`: "put\tk\tv",
 	} {
 		commands.Go(func() {
 			r := harness.Shell(t, `export DHT_CA="$1" DHT_CERT="$2" DHT_KEY="$3" DHT_ADDR="$4"; `+line,
