@@ -124,6 +124,7 @@ class Cluster {
 		let answer
 		for await (answer of this.#readiness(hedge, signal)) {
 			if (this.#id) return undefined // Another lookup was faster.
+			if (answer.isExpired) throw answer.error
 			if (answer.isFinal) { // A proxy may refuse this path.
 				this.#id = answer.cluster
 				this.#balancer.current = answer.node
@@ -183,7 +184,7 @@ class Cluster {
 			return new Answer(request, node, elsewhere, bytesOf("the node is in another cluster"), { ...unsent, headers })
 		}
 		if (ready.sent && !this.#balancer.shouldLeave(endpoint)) return undefined
-		return Object.assign(new Answer(request, node, 0, ready.body, unsent), { isBusy: ready.isBusy })
+		return Object.assign(new Answer(request, node, 0, ready.body, unsent), { isBusy: ready.isBusy, isExpired: ready.isExpired })
 	}
 
 	/**
@@ -271,6 +272,7 @@ class Cluster {
 		for (const node of this.#balancer.inOrder()) {
 			if (this.knownLevel) break
 			const level = await this.#levelAt(node, key, signal)
+			if (level.failure?.isExpired) throw level.failure.error
 			this.learn(level)
 			const isFinal = !level.failure || level.failure.isSuccess || !level.failure.allowsAnother // A proxy may refuse the path.
 			if (isFinal) this.#levels.set(level.cluster ?? this.#id, { ...level, age: stopwatch() })

@@ -16,6 +16,7 @@ import { Table as FetchTable } from "./dht.js"
 import { Dialer } from "./dialer.js"
 import { Pool, idleTimeout, noteIdleTimeout } from "./pool.js"
 import { SharedConnection } from "./sharedconn.js"
+import { hasExpiredCertificate } from "./tlsfiles.js"
 import { failureOf } from "./transport.js"
 import { now } from "./waiting.js"
 
@@ -122,6 +123,7 @@ class NodeReply {
 		this.#request = request
 		this.#response = response
 		this.status = response.statusCode ?? 0
+		this.isExpired = this.status === 401 && hasExpiredCertificate(response.socket)
 		this.headers = { get: (/** @type {string} */ name) => response.headers[name.toLowerCase()]?.toString() ?? null }
 
 		const wake = () => this.#wake()

@@ -10,7 +10,8 @@ import tls from "node:tls"
 /** @typedef {{ca?: Buffer, cert?: Buffer, key?: Buffer}} Files */
 
 const variables = ["DHT_CA", "DHT_CERT", "DHT_KEY"]
-const checkInterval = 100 // ms for which an open connection's certificate is assumed to be current
+const checkInterval = 5000 // ms between reads of the files; on some volumes, each read is a remote call
+const expiryMessage = "the client certificate has expired: renew the files in DHT_CERT and DHT_KEY"
 
 /** @type {{names: string, pem: string, files: Files, secureContext: tls.SecureContext} | undefined} */
 let loaded // the last usable files
@@ -36,9 +37,18 @@ function connectTLS(options) {
 	return socket.on("error", (/** @type {NodeJS.ErrnoException} */ error) => {
 		// An aborted call destroys its socket with the abort reason, and the code of a DOMException is a number.
 		if (String(error.code).endsWith("ALERT_CERTIFICATE_EXPIRED")) {
-			error.message = "the client certificate has expired: renew the files in DHT_CERT and DHT_KEY"
+			error.message = expiryMessage
+			Object.assign(error, { isExpired: hasExpiredCertificate(socket) }) // Otherwise the node's clock is wrong.
+		} else if (["EPIPE", "ECONNRESET"].includes(String(error.code)) && hasExpiredCertificate(socket)) {
+			error.message += `; ${expiryMessage}` // An upload can break before the node's alert is read.
 		}
 	})
+}
+
+/** @param {Socket} socket */
+function hasExpiredCertificate(socket) {
+	const certificate = certificates.get(socket)
+	return certificate !== undefined && Date.now() > Date.parse(new X509Certificate(certificate).validTo)
 }
 
 /**
@@ -68,6 +78,7 @@ function hasOldCertificate(socket) {
 function load() {
 	const names = variables.map(pathOf).join("\0")
 	const previous = loaded?.names === names ? loaded : undefined
+	if (previous && performance.now() - checkedAt < checkInterval) return previous
 	try {
 		const files = readFiles()
 		const pem = [files.ca, files.cert, files.key].join("\0")
@@ -80,6 +91,8 @@ function load() {
 	} catch (error) {
 		if (previous) return previous
 		throw error
+	} finally {
+		checkedAt = performance.now()
 	}
 }
 
@@ -102,6 +115,10 @@ function isInDate(cert) {
 function readFiles() {
 	const cert = fileOf("DHT_CERT")
 	const key = cert && (fileOf("DHT_KEY") ?? cert)
+	if (key?.includes("ENCRYPTED")) {
+		const path = pathOf("DHT_KEY") || pathOf("DHT_CERT")
+		throw new Error(`DHT_KEY: ${path}: the private key is encrypted, which is not supported: openssl pkey -in FILE -out NEW_FILE decrypts it`)
+	}
 	return { ca: fileOf("DHT_CA"), cert, key }
 }
 
@@ -121,4 +138,4 @@ function fileOf(variable) {
 	}
 }
 
-export { connectTLS, hasOldCertificate, optionsForTLS }
+export { connectTLS, hasExpiredCertificate, hasOldCertificate, optionsForTLS }

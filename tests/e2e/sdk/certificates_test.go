@@ -27,7 +27,15 @@ const certificateLanguages = "go python3 asyncio node_http"
 const shortValidity = 5 * time.Second
 
 // checkInterval is how long the clients assume that their files are unchanged.
-const checkInterval = 100 * time.Millisecond
+const checkInterval = 5 * time.Second
+
+// skipCheckInterval advances a driver's monotonic clock, so that its clients read their files again. Go's clock cannot be
+// advanced, but each new Go client reads the files.
+func skipCheckInterval(t *testing.T, d *driver) {
+	if d.language != "go" {
+		d.expect(t, target{Nodes: []string{}}, "skip", args{"seconds": checkInterval.Seconds()}, "")
+	}
+}
 
 // startMTLSNode starts a node that accepts the certificates whose common names are in names, and the token of n.
 func startMTLSNode(t *testing.T, ca *harness.CA, names string) (n *harness.Node) {
@@ -67,6 +75,7 @@ func TestCallsLocksAndWatchesOutliveFirstCertificate(t *testing.T) {
 	t.Parallel()
 	const languages = certificateLanguages + " " + muxLanguage
 	const lockTTL = 4 * time.Second
+	const renewalLead = 10 * time.Second // how long before its expiry the certificate is renewed
 	ca := harness.NewCA(t)
 	n := startMTLSNode(t, ca, languages)
 	dst := target{Nodes: []string{n.Address()}}
@@ -74,11 +83,14 @@ func TestCallsLocksAndWatchesOutliveFirstCertificate(t *testing.T) {
 	withCertificateEach(t, ca, languages, func(t *testing.T, d *driver) {
 		key := func(name string) string { return d.language + "/" + name }
 		must(t, n.Put(key("taken"), "by another client"))
-		warmUpTLS(t, d, n)
-		expiry := ca.Issue(d.language, shortValidity).NotAfter
-		renewal := time.AfterFunc(shortValidity/2, func() { ca.Issue(d.language, time.Hour) })
+		if d.language != muxLanguage { // its tables share one connection, which would have the long-lived certificate
+			warmUpTLS(t, d, n)
+		}
+		expiry := ca.Issue(d.language, renewalLead+2*time.Second).NotAfter
+		skipCheckInterval(t, d)
+		d.expect(t, dst, "get", args{"key": "missing"}, "null")
+		renewal := time.AfterFunc(time.Until(expiry)-renewalLead, func() { ca.Issue(d.language, time.Hour) })
 		defer renewal.Stop()
-		time.Sleep(checkInterval)
 
 		lock := d.start(t, dst, "lock", args{"key": key("lock"), "ttl": lockTTL.Seconds()})
 		if token, end := lock.next(t); token == "" {
@@ -98,6 +110,7 @@ func TestCallsLocksAndWatchesOutliveFirstCertificate(t *testing.T) {
 					if adds.Add(1); addEnd+putEnd != "" {
 						t.Errorf("add has ended with %q, and put with %q, want no error", addEnd, putEnd)
 					}
+					time.Sleep(10 * time.Millisecond)
 				}
 			})
 		}
@@ -129,6 +142,7 @@ func TestExpiredCertificateIsReportedUntilItIsRenewed(t *testing.T) {
 		withToken := target{Nodes: []string{"https://" + strings.ToUpper(n.Address())}, Token: n.Token}
 		warmUpTLS(t, d, n)
 		expiry := ca.Issue(d.language, shortValidity).NotAfter
+		skipCheckInterval(t, d)
 		for time.Until(expiry) > time.Second { // keep the connections open
 			d.expect(t, connected, "get", get, "null")
 			d.expect(t, withToken, "get", get, "null")
@@ -145,7 +159,75 @@ func TestExpiredCertificateIsReportedUntilItIsRenewed(t *testing.T) {
 		}
 
 		ca.Issue(d.language, time.Hour)
+		skipCheckInterval(t, d)
 		harness.Await(t, time.Minute, "the late renewal counts", func() error { return errorOf(d.do(t, connected, "get", get)) })
+	})
+}
+
+// The calls' timeout is far longer than a driver waits for a result.
+func TestExpiredCertificateFailsCallsAtOnceButLocksAndWatchesAwaitRenewal(t *testing.T) {
+	t.Parallel()
+	ca := harness.NewCA(t)
+	n := startMTLSNode(t, ca, certificateLanguages)
+	dead := harness.DeadAddress(t)
+
+	withCertificateEach(t, ca, certificateLanguages, func(t *testing.T, d *driver) {
+		key := func(name string) string { return d.language + "/" + name }
+		must(t, n.Put(key("taken"), "by another client"))
+		warmUpTLS(t, d, n)
+		expiry := ca.Issue(d.language, shortValidity).NotAfter
+		skipCheckInterval(t, d)
+
+		running := target{Nodes: []string{n.Address()}, Timeout: 600}
+		lock := d.start(t, running, "lock", args{"key": key("lock"), "ttl": 15})
+		if token, end := lock.next(t); token == "" {
+			t.Fatalf("lock: %s", end)
+		}
+		held := time.Now()
+		waiter := d.start(t, running, "lock", args{"key": key("taken"), "ttl": 60})
+		watch := d.start(t, running, "follow", args{"prefix": key("watched")})
+		watch.await(t, "{}")
+		d.expect(t, running, "get", args{"key": "missing"}, "null") // leaves an idle connection
+		time.Sleep(time.Until(expiry) + time.Millisecond)
+		must(t, n.Put(key("watched"), "v"))
+		must(t, n.Delete(key("taken")))
+		time.Sleep(time.Until(held.Add(6 * time.Second))) // the lock's first renewal fails
+
+		several := []string{n.Address(), dead}
+		for _, dst := range []target{running, {Nodes: running.Nodes, Timeout: 601}, {Nodes: several, Timeout: 600}} {
+			for _, c := range []struct {
+				name string
+				with args
+			}{
+				{"get", args{"key": key("k")}},
+				{"put", args{"key": key("k"), "value": "v"}},
+				{"add", args{"key": key("k"), "by": 1}},
+				{"add", args{"key": key("k"), "by": 1, "idempotencyKey": d.language}},
+				{"lock", args{"key": key("k"), "ttl": 60}},
+				{"follow", args{"prefix": key("k")}},
+			} {
+				_, end := d.do(t, dst, c.name, c.with)
+				if !strings.HasPrefix(end, "TableError") || !strings.Contains(end, "the client certificate has expired") {
+					t.Errorf("%s with %+v: got %q, want a TableError that says that the certificate has expired", c.name, dst, end)
+				}
+			}
+
+			// The upload may break before the node's alert is read. Go's driver omits the message of Unknown.
+			for _, absent := range []bool{false, true} {
+				_, end := d.do(t, dst, "put", args{"key": key("k"), "value": strings.Repeat("v", 900_000), "absent": absent})
+				if end != "Unknown" && !strings.Contains(end, "the client certificate has expired") {
+					t.Errorf("a large put with %+v: got %q, want an error that says that the certificate has expired", dst, end)
+				}
+			}
+		}
+
+		ca.Issue(d.language, time.Hour)
+		watch.await(t, fmt.Sprintf(`{%q:"v"}`, key("watched")))
+		if token, end := waiter.next(t); token == "" {
+			t.Errorf("the wait for a lock has ended with %s", end)
+		}
+		time.Sleep(time.Until(held.Add(15 * time.Second)))
+		d.expect(t, running, "held", args{"id": lock.id}, "true")
 	})
 }
 
@@ -156,7 +238,14 @@ func errorOf(_, end string) error {
 	return nil
 }
 
-// The server closes each connection, so each call shows which files the client uses.
+// filesStep is a state of a client's files and of its server's CA.
+type filesStep struct {
+	name          string
+	ca, cert, key []byte // nil removes the file
+	serverCA      *harness.CA
+	want          string // the certificate that the server sees
+}
+
 func TestOnlyUsableFilesReplaceCertificateAndCA(t *testing.T) {
 	t.Parallel()
 	first, second := harness.NewCA(t), harness.NewCA(t)
@@ -169,12 +258,7 @@ func TestOnlyUsableFilesReplaceCertificateAndCA(t *testing.T) {
 	first.IssueBetween("expired", -time.Hour, -time.Minute)
 	oldCert, oldKey, oldCA := first.Read("old.crt"), first.Read("old.key"), first.Read("ca.crt")
 	newCert, newKey, newCA := first.Read("new.crt"), first.Read("new.key"), second.Read("ca.crt")
-	steps := []struct {
-		name          string
-		ca, cert, key []byte // nil removes the file
-		serverCA      *harness.CA
-		want          string
-	}{
+	steps := []filesStep{
 		{"first files", oldCA, oldCert, oldKey, first, "old"},
 		{"mismatched pair", oldCA, newCert, oldKey, first, "old"},
 		{"empty key", oldCA, newCert, []byte{}, first, "old"},
@@ -192,38 +276,61 @@ func TestOnlyUsableFilesReplaceCertificateAndCA(t *testing.T) {
 	for language := range strings.FieldsSeq(certificateLanguages) {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
-			var serverCA atomic.Pointer[harness.CA]
-			var shown atomic.Value
-			node := newFakeCluster(t, "200").servers[0].Config.Handler
-			server := harness.NewUnstartedServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				shown.Store(r.TLS.PeerCertificates[0].Subject.CommonName)
-				w.Header().Set("Connection", "close")
-				node.ServeHTTP(w, r)
-			}))
-			server.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-				return &tls.Config{Certificates: serverCA.Load().TLS("node").Certificates, ClientAuth: tls.RequireAnyClientCert}, nil
-			}}
-			server.Config.ErrorLog = log.New(io.Discard, "", 0)
-			server.StartTLS()
-			dst := target{Nodes: []string{strings.Replace(server.URL, "127.0.0.1", "localhost", 1)}, Timeout: 2}
-			dir := t.TempDir() + "/"
-			d := driverOf(t, language, []string{"DHT_CA=" + dir + "ca", "DHT_CERT=" + dir + "cert", "DHT_KEY=" + dir + "key"})
-
-			for _, step := range steps {
-				for name, text := range map[string][]byte{"ca": step.ca, "cert": step.cert, "key": step.key} {
-					must(t, os.WriteFile(dir+name, text, 0o600))
-					if text == nil {
-						must(t, os.Remove(dir+name))
-					}
-				}
-				serverCA.Store(step.serverCA)
-				shown.Store("")
-				time.Sleep(checkInterval)
-
-				if _, end := d.do(t, dst, "get", args{"key": "k"}); shown.Load() != step.want {
-					t.Errorf("%s: the server saw the certificate %q, want %q; the call ended with %q", step.name, shown.Load(), step.want, end)
-				}
+			if language != "go" {
+				checkFiles(t, language, steps...)
+				return
 			}
+
+			// Go has to wait for each step, so each gets a client of its own.
+			var running sync.WaitGroup
+			for i, step := range steps[1:] {
+				before := steps[0]
+				if step.want == "" {
+					before = steps[i] // it has the CA that this step removes
+				}
+				running.Go(func() { t.Run(step.name, func(t *testing.T) { checkFiles(t, language, before, step) }) })
+			}
+			running.Wait()
 		})
+	}
+}
+
+// checkFiles takes a client through the steps. The server closes each connection, so each call shows which files the
+// client uses.
+func checkFiles(t *testing.T, language string, steps ...filesStep) {
+	var serverCA atomic.Pointer[harness.CA]
+	var shown atomic.Value
+	node := newFakeCluster(t, "200").servers[0].Config.Handler
+	server := harness.NewUnstartedServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		shown.Store(r.TLS.PeerCertificates[0].Subject.CommonName)
+		w.Header().Set("Connection", "close")
+		node.ServeHTTP(w, r)
+	}))
+	server.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		return &tls.Config{Certificates: serverCA.Load().TLS("node").Certificates, ClientAuth: tls.RequireAnyClientCert}, nil
+	}}
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	dst := target{Nodes: []string{strings.Replace(server.URL, "127.0.0.1", "localhost", 1)}, Timeout: 2}
+	dir := t.TempDir() + "/"
+	d := driverOf(t, language, []string{"DHT_CA=" + dir + "ca", "DHT_CERT=" + dir + "cert", "DHT_KEY=" + dir + "key"})
+
+	for i, step := range steps {
+		for name, text := range map[string][]byte{"ca": step.ca, "cert": step.cert, "key": step.key} {
+			must(t, os.WriteFile(dir+name, text, 0o600))
+			if text == nil {
+				must(t, os.Remove(dir+name))
+			}
+		}
+		serverCA.Store(step.serverCA)
+		shown.Store("")
+		skipCheckInterval(t, d)
+		if language == "go" && i > 0 {
+			time.Sleep(checkInterval)
+		}
+
+		if _, end := d.do(t, dst, "get", args{"key": "k"}); shown.Load() != step.want {
+			t.Errorf("%s: the server saw the certificate %q, want %q; the call ended with %q", step.name, shown.Load(), step.want, end)
+		}
 	}
 }

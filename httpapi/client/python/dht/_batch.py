@@ -115,10 +115,12 @@ class _Batch:
         assert batch.stream is not None
         self._started = True
 
+        # The node sends the first results while a large value is still arriving.
+        silence = max(_SILENCE, min(request.upload_time(), self._nodes.timeout))
         lines: list[dict[str, Any]] = []
         with contextlib.closing(batch.stream):
             while len(lines) < len(self._part) and not batch.stream.ended:
-                lines += await batch.stream.lines(_SILENCE) or []
+                lines += await batch.stream.lines(silence) or []
             was_cut_short = bool(lines) and "ended" in lines[-1]
             if was_cut_short:
                 batch.stream.keeps_connection = False  # The node may not have read the whole request.

@@ -10,7 +10,7 @@ from typing import Any, Optional, Protocol
 from ._balancer import _Balancer
 from ._errors import TableError
 from ._network import _DIAL_TIMEOUT
-from ._request import _ELSEWHERE, _GET_READY, _GET_RING, _Answer, _Level, _Request
+from ._request import _ELSEWHERE, _GET_READY, _GET_RING, _Answer, _ExpiredAnswer, _Level, _Request
 from ._waiting import _Stopwatch
 
 _LEVEL_TTL = 10  # seconds for which a level that is too low is believed
@@ -77,6 +77,8 @@ class _Cluster:
         members: list[str] = []  # the nodes that do not say that they have left
         for node, limit in self._lookups(timeout):
             answer = await attempt(node, _GET_READY, limit)
+            if isinstance(answer, _ExpiredAnswer):
+                raise answer.error(_GET_READY)
             if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
                 self.id = answer.cluster()
                 self._balancer.current = node
@@ -128,6 +130,8 @@ class _Cluster:
                 break
 
             answer = await attempt(node, get_ring, min(timeout, 5, left))
+            if isinstance(answer, _ExpiredAnswer):
+                raise answer.error(_GET_RING)
             if answer.is_success() or answer.is_refusal():  # A proxy may refuse this path.
                 level = answer.level()
                 if level.cluster:

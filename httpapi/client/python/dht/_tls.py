@@ -15,7 +15,7 @@ from typing import NamedTuple, Optional
 from ._arguments import _setting
 from ._errors import _raise_if_from_signal
 
-_TLS_CHECK_INTERVAL = 0.1  # seconds for which the files are assumed to be unchanged
+_TLS_CHECK_INTERVAL = 5  # seconds between reads of the files; on some volumes, each read is a remote call
 
 
 class _LoadedFiles(NamedTuple):
@@ -46,6 +46,7 @@ class _TLSFiles:
         # gevent may replace the class after the table was made, and an older context fails on its sockets.
         if not loaded or loaded.context_type is not ssl.SSLContext:
             loaded = self._load(self._read(), password=None)
+            self._checked_at = time.monotonic()
         return loaded.context
 
     def certificate(self) -> Optional[bytes]:
@@ -59,7 +60,7 @@ class _TLSFiles:
         if not self._loaded or now < self._checked_at + _TLS_CHECK_INTERVAL:
             return
         # Other threads of a busy program go on meanwhile. After a pause, the certificate may have expired.
-        if now < self._checked_at + 1:
+        if now < self._checked_at + _TLS_CHECK_INTERVAL + 1:
             self._checked_at = now
 
         try:
@@ -95,19 +96,33 @@ def _absolute(name: str) -> str:
 
 
 def _is_in_date(certificate: bytes) -> bool:
-    """Reports False if a certificate has expired or is not valid yet. The module ssl cannot tell."""
+    """Reports False if a certificate has expired or is not valid yet."""
+    start, end = _validity(certificate)
+    return start <= _utc_now() <= end
+
+
+def _has_expired(certificate: Optional[bytes]) -> bool:
+    return _utc_now() >= _validity(certificate or b"")[1]  # A node rejects it during its last second.
+
+
+def _utc_now() -> bytes:
+    return time.strftime("%Y%m%d%H%M%S", time.gmtime()).encode()
+
+
+def _validity(certificate: bytes) -> tuple[bytes, bytes]:
+    """Returns the first and the last valid time, in the format of _utc_now. The module ssl cannot tell."""
     body = re.search(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-", certificate)
     try:
         der = base64.b64decode(body[1]) if body else b""
     except ValueError:
-        return False
+        return b"", b""  # never
     # The validity is the first pair of times in DER. Years before 2050 have two digits.
     validity = re.search(rb"\x17\x0d(\d{12})Z(?:\x17\x0d|\x18\x0f)(\d{12}|\d{14})Z", der)
     if not validity:
-        return True
+        return b"", b"9999"  # always
     start, end = (text if len(text) == 14 else (b"20" if text < b"50" else b"19") + text
                   for text in validity.groups())
-    return start <= time.strftime("%Y%m%d%H%M%S", time.gmtime()).encode() <= end
+    return start, end
 
 
 def _read_regular(name: str) -> Optional[bytes]:
@@ -122,10 +137,12 @@ def _read_regular(name: str) -> Optional[bytes]:
     return text
 
 
-def _explain_expiry(error: Optional[BaseException]) -> None:
-    """Rewords a node's alert, which does not say whose certificate has expired."""
-    if isinstance(error, ssl.SSLError) and "ALERT_CERTIFICATE_EXPIRED" in str(error):
-        error.strerror = "the client certificate has expired: renew the files in DHT_CERT and DHT_KEY"
+def _is_expiry_alert(error: BaseException) -> bool:
+    """Reports whether a server has refused a handshake because the client's certificate has expired.
+
+    With TLS 1.3, the client learns this only after it has sent its request, which the server never reads.
+    """
+    return "ALERT_CERTIFICATE_EXPIRED" in str(error)
 
 
 @contextlib.contextmanager

@@ -46,6 +46,9 @@ async function* run(table, id, call, args, tell) {
 	else if (call === "sleep") {
 		const awake = Date.now
 		Date.now = () => awake() + options.seconds * 1000
+	} else if (call === "skip") {
+		const monotonic = performance.now.bind(performance)
+		Object.defineProperty(performance, "now", { value: () => monotonic() + options.seconds * 1000, configurable: true })
 	} else if (call === "renew") yield await table.renew(key, ttl, options)
 	else if (call === "wait") {
 		const record = seen && { ...seen, text: seen.value, bytes: new TextEncoder().encode(seen.value) }

@@ -105,6 +105,9 @@ def run(table, id, call, args):
     elif call == "sleep":
         awake = time.time
         time.time = lambda: awake() + args["seconds"]
+    elif call == "skip":
+        monotonic = time.monotonic
+        time.monotonic = lambda: monotonic() + args["seconds"]
     elif call == "wait":
         seen = args.pop("seen")
         yield table.wait(seen=seen and dht.Record(**{**seen, "value": seen["value"].encode()}), **args)

@@ -1,0 +1,126 @@
+// Tests slow links and the files for TLS, with fake clocks. See tests/e2e/sdk.
+
+import assert from "node:assert/strict"
+import { createPrivateKey } from "node:crypto"
+import { once } from "node:events"
+import { copyFileSync, readFileSync, writeFileSync } from "node:fs"
+import net from "node:net"
+import { test } from "node:test"
+import tls from "node:tls"
+
+import { Balancer } from "../balancer.js"
+import { Nodes } from "../nodes.js"
+import { connectTLS, optionsForTLS } from "../tlsfiles.js"
+import { now, sleep } from "../waiting.js"
+
+let ms = 0
+Object.defineProperty(performance, "now", { value: () => ms })
+
+/**
+ * Runs a call in simulated time, and returns its result or its error.
+ * @param {import("node:test").TestContext} t
+ * @param {() => Promise<unknown>} call
+ */
+async function simulate(t, call) {
+	t.mock.timers.enable({ apis: ["setTimeout", "setInterval"] })
+	let outcome
+	call().catch(error => error).then(result => (outcome = { result }))
+	while (!outcome) {
+		await new Promise(setImmediate)
+		ms += 100
+		t.mock.timers.tick(100)
+	}
+	t.mock.timers.reset()
+	return outcome.result
+}
+
+/**
+ * Returns nodes with one address, whose attempts for keys go to respond.
+ * @param {{timeout?: number, token?: string}} options
+ * @param {(attempt: number) => Promise<{read?: () => Promise<Uint8Array | undefined>} | void>} respond counts from 1
+ */
+function nodesWith({ timeout = 60, token = "" }, respond) {
+	let attempts = 0
+	const headers = new Map([["DHT-Cluster", "c"], ["DHT-Served-By", "a"]])
+	const transport = async (_, { path }, control) => {
+		const aborted = new Promise((_, fail) => control.onAbort(() => fail(control.reason)))
+		const reply = await Promise.race([aborted, path.startsWith("/db") ? respond(++attempts) : undefined])
+		return { status: 200, headers, read: () => Promise.race([aborted, reply?.read?.()]) }
+	}
+	return new Nodes(Object.assign(new Balancer(["a"], transport), { hasConnected: true }), token, timeout)
+}
+
+test("delays a second attempt by the time of the upload, from a quarter to half of the timeout", async t => {
+	for (const [kibibytes, timeout, want] of [[100, 80, 20], [704, 80, 25], [1000, 80, 36.6], [1000, 10, 5]]) {
+		const sentAt = []
+		const nodes = nodesWith({ timeout }, async attempt => {
+			sentAt.push(now())
+			if (attempt === 1) await new Promise(() => {})
+		})
+
+		await simulate(t, () => nodes.send({ method: "POST", path: "/db/k", body: new Uint8Array(kibibytes << 10), idempotencyKey: "i" }))
+
+		const delay = sentAt[1] - sentAt[0]
+		assert.ok(delay >= want && delay < want + 2, `${kibibytes} KiB were sent again after ${delay} s, want ${want} s`)
+	}
+})
+
+test("waits for the result of a batch's large value within the timeout", async t => {
+	for (const [timeout, want] of [[300, [{}]], [60, undefined]]) {
+		const nodes = nodesWith({ timeout }, async () => ({ read: () => sleep(100).then(() => Buffer.from("{}\n")) }))
+		const batch = { method: "POST", path: "/db", body: new Uint8Array(3e6), stream: true }
+
+		assert.deepEqual(await simulate(t, () => nodes.send(batch).then(({ stream }) => stream.next())), want)
+	}
+})
+
+test("retries a handshake with an expired certificate only if it has a token", async t => {
+	for (const token of ["", "token"]) {
+		const nodes = nodesWith({ token }, async attempt => {
+			if (attempt === 1) throw Object.assign(new Error("expired"), { isExpired: true })
+		})
+
+		const outcome = await simulate(t, () => nodes.send({ method: "GET", path: "/db/k" }))
+
+		assert.equal(outcome.status, token ? 200 : 0)
+	}
+})
+
+/** @param {string} name */
+const file = name => `${process.env.CERTIFICATES}/${name}`
+
+test("believes a node that a certificate has expired only if its own clock agrees", async t => {
+	t.mock.method(tls, "connect", () => new net.Socket())
+	for (const name of ["expired", "client", "early"]) {
+		const socket = connectTLS({ cert: readFileSync(file(`${name}.crt`)) })
+
+		socket.destroy(Object.assign(new Error(), { code: "ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED" }))
+
+		assert.equal((await once(socket, "error"))[0].isExpired, name === "expired", name)
+	}
+})
+
+test("reads the files every five seconds, however often it dials", () => {
+	const install = name => ["crt", "key"].forEach(kind => copyFileSync(file(`${name}.${kind}`), file(`used.${kind}`)))
+	Object.assign(process.env, { DHT_CERT: file("used.crt"), DHT_KEY: file("used.key") })
+	install("client")
+	optionsForTLS()
+
+	for (const [old, renewed] of [["client", "renewed"], ["renewed", "client"]]) {
+		install(renewed)
+		for (const [step, name] of [[4999, old], [1, renewed]]) {
+			ms += step
+			assert.equal(String(optionsForTLS().cert), readFileSync(file(`${name}.crt`), "utf8"))
+		}
+	}
+})
+
+test("says that a private key is encrypted", () => {
+	const key = createPrivateKey(readFileSync(file("client.key")))
+	Object.assign(process.env, { DHT_CERT: file("client.crt"), DHT_KEY: file("encrypted.key") })
+	for (const type of ["pkcs8", "sec1"]) {
+		writeFileSync(file("encrypted.key"), key.export({ type, format: "pem", cipher: "aes-256-cbc", passphrase: "secret" }))
+
+		assert.throws(optionsForTLS, /encrypted\.key: the private key is encrypted/)
+	}
+})
