@@ -130,7 +130,7 @@ var everyTrait = []trait{
 	{"slow reads", 0.3, hasLoadBursts, func(w *world) { w.slowReads = true }},
 	{"small chunks", 0.7, nil, (*world).shrinkChunks},
 	{"small feeds", 0.6, nil, func(w *world) { w.feedBytes = oneOf(w.random("feeds"), 256, 1<<10, 4<<10) }},
-	{"small budgets", 0.4, hasClients, func(w *world) { w.chargeBytes = oneOf(w.random("budgets"), 16, 64, 1<<10) }},
+	{"small budgets", 0.4, hasClients, func(w *world) { w.chargeBytes = oneOf(w.random("budgets"), 2, 16, 256) }},
 	{"small manifests", 0.3, hasDisks, func(w *world) { w.manifestBytes = 1 }},
 	{"watchers", 0.4, canBeWatched, func(w *world) { w.watchers = true }},
 	{"a storm", 0.8, hasPlainLoad, (*world).addStorm},

@@ -1,0 +1,279 @@
+package simulation
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi/record"
+)
+
+// These tests show how batches and transactions use the budgets for lines and values (P14 and P24). The peaks of real
+// processes are checked in tests/e2e/limits.
+
+var (
+	pageValue     = strings.Repeat("p", 60_000)
+	ndjsonHeaders = []string{"Content-Type", "application/x-ndjson"}
+)
+
+func withBudgets(bytes int) func(*Config) { return func(cfg *Config) { cfg.ChargeBytes = bytes } }
+
+// putPages stores pages at a primary, and returns a batch that gets them.
+func (c *cluster) putPages(primary string, count int) (gets string) {
+	for i := range count {
+		key := c.keyAt(primary, fmt.Sprint("page/", i, "/"))
+		c.send("b", "PUT", "/db/"+key, pageValue)
+		gets += getLine(key) + "\n"
+	}
+	return gets
+}
+
+// tinyPuts returns count lines, which are too many to be parsed without a charge if count is 100.
+func tinyPuts(prefix any, count int) (lines string) {
+	for i := range count {
+		lines += fmt.Sprintf(`{"key":"tiny/%v/%d","value":"a few bytes of text"}`+"\n", prefix, i)
+	}
+	return lines
+}
+
+// batchAt sends a batch, and returns its results. Each must be a success.
+func (c *cluster) batchAt(name, lines string) (results []record.Answer) {
+	c.t.Helper()
+	resp, err := c.client(name).Do("POST", "/db", []byte(lines), ndjsonHeaders...)
+	for line := range strings.Lines(resp.Body) {
+		result, parseErr := record.ParseAnswer([]byte(line))
+		if parseErr != nil || result.Status != http.StatusOK {
+			c.t.Errorf("result %d is %.200s, want a success", len(results)+1, line)
+		}
+		results = append(results, result)
+	}
+	if want := strings.Count(lines, "\n"); err != nil || len(results) != want {
+		c.t.Errorf("got %v and %d results, want %d", err, len(results), want)
+		return make([]record.Answer, want)
+	}
+	return results
+}
+
+func (c *cluster) limitUsed(name, limit string) int {
+	c.t.Helper()
+	used, err := c.client(name).Metric(fmt.Sprintf("dht_limit_used{limit=%q}", limit))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return int(used)
+}
+
+func (c *cluster) expectEmptyBudgets() {
+	c.t.Helper()
+	time.Sleep(time.Second)
+	for _, name := range abc {
+		for _, limit := range []string{"batch_line_bytes", "batch_value_bytes", "peer_reply_bytes", "large_value_bytes", "transactions"} {
+			if used := c.limitUsed(name, limit); used != 0 {
+				c.t.Errorf("%s still uses %d of %s", name, used, limit)
+			}
+		}
+	}
+}
+
+// openStream starts a batch at b whose lines are written one chunk at a time, and whose results need not be read.
+func (c *cluster) openStream(from *endpoint) (lines io.Writer, conn net.Conn) {
+	conn, err := from.dial(c.ctx, "b:1")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	io.WriteString(conn, "POST /db HTTP/1.1\r\nHost: b\r\nContent-Type: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n")
+	return httputil.NewChunkedWriter(conn), conn
+}
+
+func TestBatchesKeepOrderAndWriteOnceWhileValuesAreDropped(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startSmall(withBudgets(256 << 10))
+		gets := c.putPages("b", 2) + c.putPages("c", 2)
+		c.net.slow(5 * time.Millisecond)
+
+		var callers sync.WaitGroup
+		for i := range 12 {
+			counter := fmt.Sprint("counter/", i)
+			// The groups have only reads, reads and a write, or only a write.
+			round := gets + getLine(counter) + "\n" + addLine(counter, 1) + "\n" + gets + addLine(counter, 1) + "\n"
+			callers.Go(func() {
+				results := c.batchAt("b", strings.Repeat(round, 2))
+				var got []string
+				for _, result := range results {
+					got = append(got, strings.ReplaceAll(string(result.Value), pageValue, "p"))
+				}
+				if want := "p p p p  1 p p p p 2 p p p p 2 3 p p p p 4"; strings.Join(got, " ") != want {
+					t.Errorf("got the values %.200q, want %q", strings.Join(got, " "), want)
+				}
+			})
+		}
+		callers.Wait()
+		c.expectEmptyBudgets()
+	})
+}
+
+func TestIdleStreamsHoldNoBudgetAndCanContinue(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startSmall(withBudgets(1 << 20))
+		gets := c.putPages("b", 3)
+		endpoint := c.net.listen(clientPrefix + "streams")
+
+		var exchanges []func()
+		for i := range 20 {
+			lines, conn := c.openStream(endpoint)
+			defer conn.Close()
+			var results *bufio.Reader
+			exchanges = append(exchanges, func() {
+				go io.WriteString(lines, tinyPuts(i, 100)+gets)
+				if results == nil {
+					resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+					if err != nil {
+						t.Fatal(err)
+					}
+					results = bufio.NewReader(resp.Body)
+				}
+				for range 103 {
+					if line, err := results.ReadString('\n'); !strings.HasPrefix(line, `{"status":200`) {
+						t.Fatalf("stream %d got %.200q and %v, want a success", i, line, err)
+					}
+				}
+			})
+		}
+
+		for range 2 {
+			for _, exchange := range exchanges {
+				exchange()
+			}
+			c.expectEmptyBudgets()
+			c.batchAt("b", tinyPuts("other", 100)+gets)
+			time.Sleep(5 * time.Second)
+		}
+	})
+}
+
+func TestSlowReadersOfBatchesHoldTheirValuesButDoNotBlockOthers(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startSmall(withBudgets(2 << 20))
+		gets := c.putPages("b", 8)
+		endpoint := c.net.listen(clientPrefix + "slow")
+		endpoint.window = 16 << 10
+		var conns []net.Conn
+		for range 5 {
+			lines, conn := c.openStream(endpoint)
+			conns = append(conns, conn)
+			io.WriteString(lines, gets)
+		}
+		time.Sleep(time.Second)
+		if used := c.limitUsed("b", "batch_value_bytes"); used < 3<<19 {
+			t.Errorf("unread results are charged %d bytes, want most of the budget", used)
+		}
+
+		start := time.Now()
+		c.batchAt("b", getLine("small")+"\n"+addLine("count", 1)+"\n")
+		if waited := time.Since(start); waited > 100*time.Millisecond {
+			t.Errorf("a small batch has waited for %v of simulated time", waited)
+		}
+		c.batchAt("b", gets)
+
+		for _, conn := range conns {
+			conn.Close()
+		}
+		c.expectEmptyBudgets()
+	})
+}
+
+// A batch with a long line holds memory for large values while it waits for that of small values. A batch that has read
+// small values must therefore not keep them while it waits for a large value.
+func TestBatchesWithLargeAndSmallValuesDoNotWaitForEachOther(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.start("b", withBudgets(1<<20), func(cfg *Config) { cfg.Limits.ValueBytes, cfg.Limits.LargeBytes = 1<<20, 1<<20 })
+		gets := c.putPages("b", 8)
+		c.send("b", "PUT", "/db/large", strings.Repeat("l", 1<<20))
+
+		// An upload that is under way holds the memory for large values.
+		conn, err := c.net.listen(clientPrefix+"upload").dial(c.ctx, "b:1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		fmt.Fprintf(conn, "PUT /db/upload HTTP/1.0\r\nContent-Length: %d\r\n\r\n", 1<<20)
+		time.Sleep(100 * time.Millisecond)
+
+		var callers sync.WaitGroup
+		for range 4 {
+			callers.Go(func() {
+				results := c.batchAt("b", getLine("large")+"\n"+gets)
+				if len(results[0].Value) != 1<<20 || string(results[8].Value) != pageValue {
+					t.Errorf("got values of %d and %d bytes", len(results[0].Value), len(results[8].Value))
+				}
+			})
+		}
+		time.Sleep(300 * time.Millisecond)
+		if used := c.limitUsed("b", "batch_value_bytes"); used != 0 {
+			t.Errorf("batches that wait for a large value hold %d bytes of small ones", used)
+		}
+		conn.Close()
+		callers.Wait()
+	})
+}
+
+func TestLargeRequestsWaitingForLockLeaveMemoryToOthers(t *testing.T) {
+	for name, path := range map[string]string{"batches": "/db", "transactions": "/db?atomic"} {
+		t.Run(name, func(t *testing.T) {
+			runSim(t, func(c *cluster) {
+				w := c.startSmall(withBudgets(1 << 20))
+				gets := c.putPages("b", 3)
+				key, holder := w.lock("c")
+				w.add(10, func(i int) int {
+					return w.request("POST", path, []byte(addLine(key, 1)+"\n"+tinyPuts(i, 100)+gets), ndjsonHeaders...)(i)
+				})
+				time.Sleep(time.Second)
+
+				c.batchAt("b", tinyPuts("other", 100)+c.putPages("a", 3))
+				c.send("b", "POST", "/db?atomic", tinyPuts("other", 100), ndjsonHeaders...)
+
+				if w.waiting.Load() == 0 {
+					t.Errorf("nobody waits any more: %v", w.statuses)
+				}
+				holder.finish()
+				w.running.Wait()
+				c.expectEmptyBudgets()
+			})
+		})
+	}
+}
+
+// Transactions beyond the slots for a hot key are parsed twice, because they wait as text.
+func TestBacklogOfLargeTransactionsIsChargedOnlyForItsText(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		const backlog = 12
+		w := c.startSmall(withBudgets(1<<20), func(cfg *Config) { cfg.Limits.Requests = 32 }) // eight slots for one key
+		key := c.keyAt("c", "hot")
+		c.net.slow(20 * time.Millisecond)
+		value := strings.Repeat("v", 5000)
+		for i := range backlog {
+			lines := fmt.Sprintf("%s\n"+`{"key":"order/%d","value":%q}`+"\n", addLine(key, 1), i, value)
+			w.running.Go(func() { c.send("b", "POST", "/db?atomic", lines+tinyPuts(i, 50), ndjsonHeaders...) })
+			time.Sleep(time.Millisecond)
+		}
+
+		// Two transactions count as uncontended, and the first in the queue was parsed before there was a backlog.
+		time.Sleep(20 * time.Millisecond)
+		if used := c.limitUsed("b", "batch_line_bytes"); used == 0 || used > 350<<10 {
+			t.Errorf("the backlog is charged %d bytes, want about as much as three parsed transactions", used)
+		}
+		w.running.Wait()
+		sum, order := c.send("b", "GET", "/db/"+key, "").Body, c.send("b", "GET", fmt.Sprint("/db/order/", backlog-1), "").Body
+		if sum != fmt.Sprint(backlog) || order != value {
+			t.Errorf("got the sum %s and an order of %d bytes, want %d and %d", sum, len(order), backlog, len(value))
+		}
+		c.expectEmptyBudgets()
+	})
+}
