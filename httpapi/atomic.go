@@ -41,12 +41,12 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 		}
 	}
 
-	t := s.service.NewTransaction(callerOf(s.service, r), 0)
-	defer t.Close()
-	if r.ContentLength <= maxAtomicBody { // readBody rejects a longer one
-		if err := t.ReserveLines(r.Context(), int(r.ContentLength)); err != nil {
+	var parsed kv.TransactionMemory
+	if r.ContentLength <= maxAtomicBody { // readBody rejects a longer one at once
+		if parsed, err = s.service.ReserveTransaction(r.Context(), int(r.ContentLength)); err != nil {
 			return err
 		}
+		defer parsed.Release()
 	}
 	body, release, err := s.keys.limiter.readBody(w, r, maxAtomicBody, "transaction")
 	defer release()
@@ -54,20 +54,15 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 		return err
 	}
 
-	start := time.Now()
-	if t.MayJoinBacklog() {
-		if _, err := parser.parseLines(t, bytes.Clone(body)); err != nil { // adding a put overwrites a byte of its line
-			return err
-		}
-		t.AwaitSlot(r.Context())
-	}
-	lines, err := parser.parseLines(t, body)
+	t, lines, err := parser.parseTransaction(body, callerOf(s.service, r))
 	if err != nil {
 		return err
 	}
+	parsed.Fit(len(lines), len(body))
 
 	memory := s.service.NewReservation()
 	defer memory.Release()
+	start := time.Now()
 	resp, err := t.Commit(r.Context(), idempotency.Key, &memory)
 
 	results := atomicResults{format: resultFormatFor(r), body: heldBuffers.Get().(*bytes.Buffer)}
@@ -97,10 +92,10 @@ func isReadOnly(lines []batchLine) bool {
 	return !slices.ContainsFunc(lines, func(line batchLine) bool { return line.Op.Kind != 0 })
 }
 
-// parseLines parses body, makes its operations those of t, and returns them. An error identifies the first invalid line.
-func (p *lineParser) parseLines(t *kv.Transaction, body []byte) ([]batchLine, error) {
-	capacity := min(bytes.Count(bytes.TrimSpace(body), newline)+1, txn.MaxLines)
-	t.Reset(capacity)
+// parseTransaction parses body into a transaction and its operations. An error identifies the first invalid line.
+func (p *lineParser) parseTransaction(body []byte, caller kv.Caller) (*kv.Transaction, []batchLine, error) {
+	capacity := min(bytes.Count(bytes.TrimSpace(body), []byte("\n"))+1, txn.MaxLines)
+	t := p.service.NewTransaction(caller, capacity)
 	lines := make([]batchLine, 0, capacity)
 
 	number := 0
@@ -126,11 +121,11 @@ func (p *lineParser) parseLines(t *kv.Transaction, body []byte) ([]batchLine, er
 		}
 
 		if line.Err != nil {
-			return nil, lineError(number, line.Err, "; nothing was changed")
+			return nil, nil, lineError(number, line.Err, "; nothing was changed")
 		}
 		lines = append(lines, line)
 	}
-	return lines, nil
+	return t, lines, nil
 }
 
 // lineError turns the error of one operation into the error of the whole transaction, appending suffix to the message.

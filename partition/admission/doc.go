@@ -23,7 +23,7 @@
 //	blocked on                                         reported by
 //	a locked key, a failover, replicas, a paused cut   the router, between two attempts
 //	an unresponsive primary                            the router, during the call
-//	other transactions on the same keys                Contention
+//	other transactions on the same keys                Contention, and KeyBudget
 //	the pacer, which throttles background work         the host
 //	its own stalled or very slow client                the Budget, which samples the Conn
 //

@@ -56,7 +56,9 @@ func (b *KeyBudget) Admit(ctx context.Context, keys []string) (h KeyHold, err er
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, Timeout) // for both queues together
 		defer cancel()
-		h.contended, err = b.contended.Admit(ctx, 1)
+		waiting, endWait := Waiting(ctx) // the backlog must not keep memory from other requests
+		h.contended, err = b.contended.Admit(waiting, 1)
+		endWait()
 		if err != nil {
 			return KeyHold{}, err
 		}
@@ -69,9 +71,6 @@ func (b *KeyBudget) Admit(ctx context.Context, keys []string) (h KeyHold, err er
 	}
 	return h, nil
 }
-
-// HasBacklog reports whether requests are queued because their keys are hot.
-func (b *KeyBudget) HasBacklog() bool { return b.contended.HasQueue() }
 
 // Usage describes all slots. It includes the requests that were rejected behind the backlog of a hot key.
 func (b *KeyBudget) Usage() Usage {
@@ -92,9 +91,6 @@ func (b *KeyBudget) tryUseDirectly(keys []string) bool {
 	}
 	return true
 }
-
-// IsContended reports whether the request may queue at its primary, behind others for the same key.
-func (h KeyHold) IsContended() bool { return h.contended != nil }
 
 // Release returns the slot. It must be called exactly once after Admit has succeeded.
 func (h KeyHold) Release() {

@@ -17,6 +17,44 @@ import (
 // of Limits.LargeBytes, except on a large node, where Service.results is a separate budget.
 const maxTransactionSlots = 2
 
+const (
+	// maxFreeBody is the size in bytes up to which the limit on connections covers a transaction.
+	maxFreeBody = 4 << 10
+	// transactionLineBytes is the memory that each operation of a running transaction takes, besides its key and value.
+	transactionLineBytes = 2 << 10
+)
+
+// TransactionMemory is a transaction's share of the budget for lines.
+type TransactionMemory struct {
+	service *Service
+	hold    *admission.Hold
+}
+
+// ReserveTransaction waits until the node has memory for a transaction whose body has the given length, which is negative
+// if it is unknown. A server calls it before it reads the body, and releases the memory after the response.
+func (s *Service) ReserveTransaction(ctx context.Context, length int) (m TransactionMemory, err error) {
+	if length < 0 {
+		length = SmallValue
+	}
+	m.service = s
+	if length > maxFreeBody {
+		m.hold, err = s.lines.Admit(ctx, s.transactionUnits(txn.MaxLines, length))
+	}
+	return m, err
+}
+
+// Fit gives back the memory that a transaction does not need, once its body has been parsed.
+func (m TransactionMemory) Fit(lines, length int) {
+	m.hold.Shrink(m.service.transactionUnits(lines, length))
+}
+
+func (m TransactionMemory) Release() { m.hold.Release() }
+
+// transactionUnits returns the charge for a transaction. Beyond SmallValue, its body is charged as a large value.
+func (s *Service) transactionUnits(lines, length int) int {
+	return s.lineUnits(lines*transactionLineBytes + 2*min(length, SmallValue))
+}
+
 // Transaction is a set of operations on distinct keys that take effect together or not at all. Operations are added one
 // at a time, so that a validation error identifies its operation.
 type Transaction struct {
@@ -24,24 +62,11 @@ type Transaction struct {
 	caller  Caller
 	lines   []txn.Line
 	keys    map[string]bool
-	bytes   int // of all keys and values
-
-	parsed  *admission.Hold   // of Service.lines; nil if there is none
-	slot    admission.KeyHold // of Service.transactions
-	hasSlot bool
-	slotErr error // why there is no slot
 }
 
 // NewTransaction returns an empty Transaction with space preallocated for capacity operations.
 func (s *Service) NewTransaction(c Caller, capacity int) *Transaction {
-	t := &Transaction{service: s, caller: c}
-	t.Reset(capacity)
-	return t
-}
-
-// Reset removes all operations, and preallocates space for capacity new ones.
-func (t *Transaction) Reset(capacity int) {
-	t.lines, t.keys, t.bytes = make([]txn.Line, 0, capacity), make(map[string]bool, capacity), 0
+	return &Transaction{service: s, caller: c, lines: make([]txn.Line, 0, capacity), keys: make(map[string]bool, capacity)}
 }
 
 // Add appends a put, add, delete or read, each of which may have a condition. An operation with neither Kind nor Read
@@ -74,7 +99,6 @@ func (t *Transaction) Add(op *BatchOp) error {
 	}
 	t.lines = append(t.lines, line)
 	t.keys[op.Key] = true
-	t.bytes += len(line.Op.Key) + len(line.Op.Value)
 	return nil
 }
 
@@ -86,19 +110,19 @@ func (t *Transaction) Commit(ctx context.Context, idempotencyKey string, memory 
 		return txn.Response{}, errorf(Invalid, "the transaction has no operations")
 	}
 
-	keys := t.keyNames()
+	keys := make([]string, len(t.lines))
 	reads := false
 	for i, line := range t.lines {
+		keys[i] = string(line.Op.Key)
 		s.hot.record(keys[i])
 		reads = reads || line.Get
 	}
 
-	t.parsed.Shrink(s.lineUnits(transactionBytes(len(t.lines), t.bytes)))
-	t.admit(ctx, keys)
-	defer t.Close()
-	if t.slotErr != nil {
-		return txn.Response{}, t.slotErr
+	slot, err := s.transactions.Admit(ctx, keys)
+	if err != nil {
+		return txn.Response{}, err
 	}
+	defer slot.Release()
 
 	if reads { // reserve memory for the results; s.readers caps the total
 		reader, err := s.readers.Admit(ctx, keys)
@@ -149,12 +173,4 @@ func writeResultOf(resp *txn.Response, err error) WriteResult {
 		result.Outcome = resp.Results[0].Outcome
 	}
 	return result
-}
-
-func (t *Transaction) keyNames() []string {
-	keys := make([]string, len(t.lines))
-	for i := range t.lines {
-		keys[i] = string(t.lines[i].Op.Key)
-	}
-	return keys
 }

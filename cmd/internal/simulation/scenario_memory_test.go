@@ -250,29 +250,25 @@ func TestLargeRequestsWaitingForLockLeaveMemoryToOthers(t *testing.T) {
 	}
 }
 
-// Transactions beyond the slots for a hot key are parsed twice, because they wait as text.
-func TestBacklogOfLargeTransactionsIsChargedOnlyForItsText(t *testing.T) {
+func TestBacklogOfLargeTransactionsOnHotKeyLeavesMemoryToOthers(t *testing.T) {
 	runSim(t, func(c *cluster) {
-		const backlog = 12
-		w := c.startSmall(withBudgets(1<<20), func(cfg *Config) { cfg.Limits.Requests = 32 }) // eight slots for one key
+		w := c.startSmall(withBudgets(1<<20), func(cfg *Config) { cfg.Limits.Requests = 16 }) // four slots for one key
 		key := c.keyAt("c", "hot")
-		c.net.slow(20 * time.Millisecond)
-		value := strings.Repeat("v", 5000)
-		for i := range backlog {
-			lines := fmt.Sprintf("%s\n"+`{"key":"order/%d","value":%q}`+"\n", addLine(key, 1), i, value)
-			w.running.Go(func() { c.send("b", "POST", "/db?atomic", lines+tinyPuts(i, 50), ndjsonHeaders...) })
-			time.Sleep(time.Millisecond)
-		}
+		c.net.slow(time.Second / 4)
+		w.add(12, func(i int) int {
+			lines := fmt.Sprintf("%s\n"+`{"key":"order/%d","value":%q}`, addLine(key, 1), i, pageValue)
+			return w.request("POST", "/db?atomic", []byte(lines), ndjsonHeaders...)(i)
+		})
 
-		// Two transactions count as uncontended, and the first in the queue was parsed before there was a backlog.
-		time.Sleep(20 * time.Millisecond)
-		if used := c.limitUsed("b", "batch_line_bytes"); used == 0 || used > 350<<10 {
-			t.Errorf("the backlog is charged %d bytes, want about as much as three parsed transactions", used)
+		start := time.Now()
+		c.batchAt("b", strings.Repeat(getLine(c.keyAt("b", "other"))+"\n", 300))
+
+		if waited := time.Since(start); waited > time.Second {
+			t.Errorf("a batch has waited for %v of simulated time", waited)
 		}
 		w.running.Wait()
-		sum, order := c.send("b", "GET", "/db/"+key, "").Body, c.send("b", "GET", fmt.Sprint("/db/order/", backlog-1), "").Body
-		if sum != fmt.Sprint(backlog) || order != value {
-			t.Errorf("got the sum %s and an order of %d bytes, want %d and %d", sum, len(order), backlog, len(value))
+		if sum := c.send("b", "GET", "/db/"+key, "").Body; sum != fmt.Sprint(w.statuses[http.StatusOK]) {
+			t.Errorf("got the sum %s, and the statuses %v", sum, w.statuses)
 		}
 		c.expectEmptyBudgets()
 	})
