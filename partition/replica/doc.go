@@ -28,7 +28,7 @@
 //	a node is slow       bypass.go
 //	a disk fails         corruption.go, rollback.go, rescue.go
 //	replicas move        reconfigure.go, drain.go, removal.go
-//	catching up          transfer.go, transfer_receiver.go, retention.go
+//	catching up          transfer.go, transfer_receiver.go, repair_order.go, retention.go
 //	transactions         txn_intents.go, txn_commit.go, txn_barrier.go, txn_optimistic_read.go, txn_stuck_locks.go
 //	self-checks          invariants.go
 //

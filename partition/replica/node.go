@@ -81,7 +81,7 @@ func New(cfg Config, stored map[partition.ID]partition.Position, now health.Inst
 		peers:          make(map[partition.NodeID]*peer),
 		out:            outbox{appends: make(map[destination]*openBatch), acks: make(map[partition.NodeID]*AckBatch)},
 		health:         health.NewMonitor(cfg.Self, cfg.Thresholds, now),
-		transfers:      transfers{running: make(map[uint64]*transfer)},
+		transfers:      transfers{running: make(map[uint64]*transfer), repair: urgentRepair{furthest: make(map[partition.ID]int)}},
 	}
 }
 
@@ -123,6 +123,7 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 		n.updateUncertainty()
 	}
 
+	n.transfers.repair.setMap(m, n.now) // before the rows, which may start transfers
 	for i := range m.Table {
 		id := partition.ID(i)
 		row := &m.Table[i]
@@ -290,7 +291,7 @@ func (n *Node) Tick(now health.Instant) {
 		}
 	}
 
-	n.transfers.startQueued(n.cfg.MaxTransfers) // a queued transfer may have become urgent
+	n.transfers.startQueued(n.cfg.MaxTransfers) // a queued transfer may have become urgent, or need not wait any longer
 	n.persistCommits()
 }
 

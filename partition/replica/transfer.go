@@ -100,6 +100,7 @@ type transfers struct {
 	running    map[uint64]*transfer // by number
 	queue      []*transfer          // waiting to start, ordered by rank
 	lastNumber uint64               // last number assigned to a transfer or Query
+	repair     urgentRepair
 }
 
 // startTransfer starts or queues a transfer to the replica. A follow-up takes the previous transfer's place among the
@@ -128,13 +129,14 @@ func (p *primary) needsReplica() bool { return p.row.IsShort() || p.isBlocked() 
 
 // startQueued starts queued transfers while fewer than limit are running. Recovery transfers ignore the limit, because
 // clients wait for them. Urgent transfers use twice the limit, because throttled transfers may run for minutes.
+// A new replica that writes do not need may have to wait although a slot is free (repair_order.go).
 func (ts *transfers) startQueued(limit int) {
 	ts.queue = slices.DeleteFunc(ts.queue, func(t *transfer) bool {
 		slots := limit
 		if t.isUrgent() {
 			slots = 2 * limit
 		}
-		if !t.singleChunk && len(ts.running) >= slots {
+		if !t.singleChunk && (len(ts.running) >= slots || t.yieldsToRepair()) {
 			return false
 		}
 
@@ -265,6 +267,7 @@ func (pr *progress) onChunkAck(m *ChunkAck) {
 	pr.waitingSince = n.now
 	pr.ackedAt = n.now
 	pr.unackedSince = 0
+	n.transfers.repair.advance(pr.primary.id, stepFirstChunk+m.Index, n.now)
 
 	if t.total == 0 || t.acked < t.total {
 		t.buildNext()

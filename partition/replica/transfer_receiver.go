@@ -159,6 +159,7 @@ func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 	if in == nil || in.number != m.Transfer || in.next != m.Index {
 		return
 	}
+	r.node.transfers.repair.advance(r.id, stepFirstChunk+in.next, r.node.now)
 	in.next++
 	if m.Last {
 		r.incoming = nil
