@@ -191,14 +191,29 @@ func (e *memoryEngine) space() (free, total uint64, err error) {
 	if e.limit == math.MaxUint64 {
 		return e.limit, e.limit, nil
 	}
+
+	// A node is full when an eighth of its memory for records is left. Retained memory must not bring it there.
+	if e.residentBytes() > e.limit-e.limit/6 {
+		e.arena.ReleaseRetained()
+	}
 	return e.limit - min(e.limit, e.residentBytes()), e.limit, nil
+}
+
+// RetainedBytes returns the freed memory that an in-memory store keeps for reuse. Space and Sizes count it as used, but
+// the store releases it before space runs out.
+func (s *Store) RetainedBytes() int64 {
+	if e, ok := s.engine.(*memoryEngine); ok {
+		return e.arena.RetainedBytes()
+	}
+	return 0
 }
 
 // reclaim defragments the arenas, so that the chunks that deletes have left sparse can be released. It works in small
 // steps, because each step blocks the readers and writers of a map.
 func (e *memoryEngine) reclaim(ctx context.Context, _ bool) error {
 	var sparse []*memory.Map
-	if e.arena.MarkSparse() {
+	isShort := e.residentBytes() > e.limit/2
+	if (isShort && e.arena.MarkSurplus()) || e.arena.MarkSparse() {
 		e.mu.RLock()
 		sparse = slices.Collect(maps.Values(e.maps))
 		e.mu.RUnlock()

@@ -21,7 +21,7 @@ import (
 // is released to the operating system, except for a few MiB. They stay mapped, because each hole would split a mapping
 // in two, and the kernel allows a process only some 65,000 (vm.max_map_count).
 //
-// Deletes leave sparse chunks behind. MarkSparse finds them, and Map.Defragment empties them.
+// Deletes leave sparse chunks behind. MarkSparse and MarkSurplus find them, and Map.Defragment empties them.
 type Arena struct {
 	// table holds the chunks, indexed by chunk number. Element 0 is nil. The slice only grows.
 	table         atomic.Pointer[[]*chunk]
@@ -218,8 +218,7 @@ func (a *Arena) allocChunk(n int) (*chunk, error) {
 		}
 		a.unused[n] = unused[:len(unused)-1]
 		if c.retained {
-			a.retainedBytes -= n
-			c.retained = false
+			a.stopRetaining(c)
 		}
 		return c, nil
 	}
@@ -271,9 +270,9 @@ func (a *Arena) free(r ref) {
 func (a *Arena) retire(c *chunk) {
 	c.highWater = 0
 	c.freeList = 0
-	c.retained = a.retainedBytes+len(c.bytes) <= maxRetainedBytes
+	c.retained = a.retainedBytes+c.residentBytes <= maxRetainedBytes
 	if c.retained {
-		a.retainedBytes += len(c.bytes)
+		a.retainedBytes += c.residentBytes
 	} else {
 		a.releaseMemory(c)
 	}
@@ -282,6 +281,32 @@ func (a *Arena) retire(c *chunk) {
 		a.unused = make(map[int][]*chunk)
 	}
 	a.unused[len(c.bytes)] = append(a.unused[len(c.bytes)], c)
+}
+
+// RetainedBytes returns the part of ResidentBytes that empty chunks retain for reuse.
+func (a *Arena) RetainedBytes() int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return int64(a.retainedBytes)
+}
+
+// ReleaseRetained returns the memory of all empty chunks to the operating system.
+func (a *Arena) ReleaseRetained() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, chunks := range a.unused {
+		for i := len(chunks) - 1; i >= 0 && a.retainedBytes > 0; i-- {
+			if chunks[i].retained {
+				a.stopRetaining(chunks[i])
+				a.releaseMemory(chunks[i])
+			}
+		}
+	}
+}
+
+func (a *Arena) stopRetaining(c *chunk) {
+	a.retainedBytes -= c.residentBytes
+	c.retained = false
 }
 
 // releaseMemory returns a chunk's memory to the operating system, but keeps the mapping. The chunk must not be

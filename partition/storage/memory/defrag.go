@@ -2,6 +2,7 @@ package memory
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 )
 
@@ -10,6 +11,8 @@ const (
 	sparseDivisor = 2
 	// Defragmenting must release at least minDefragBytes, and an eighth of the arena, to be worth the work.
 	minDefragBytes = 8 << 20
+	// When memory is short, it is enough to release 1/surplusDivisor of the arena.
+	surplusDivisor = 32
 )
 
 // MarkSparse marks the chunks that deletes have left sparse, so that they take no new records. It returns false, and
@@ -31,13 +34,47 @@ func (a *Arena) MarkSparse() bool {
 		return false
 	}
 
+	a.mark(isSparse)
+	return true
+}
+
+// MarkSurplus is MarkSparse for an arena that is short of memory. Deleting one replica in three leaves no chunk half
+// empty, because the replicas share the chunks. So MarkSurplus marks the emptiest chunks of each size class, as many
+// as the free slots of the others can absorb. Moving their records takes no additional memory.
+func (a *Arena) MarkSurplus() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	surplus := make(map[*chunk]bool)
+	gain := 0
+	for _, chunks := range a.partial {
+		free := 0
+		for _, c := range chunks {
+			free += c.highWater - c.live*c.slotSize
+		}
+		for _, c := range slices.SortedFunc(slices.Values(chunks), func(x, y *chunk) int { return cmp.Compare(x.live, y.live) }) {
+			if c.highWater <= free { // the chunk's own free slots go, and its records fill others
+				free -= c.highWater
+				gain += c.highWater
+				surplus[c] = true
+			}
+		}
+	}
+	if gain <= int(a.residentBytes.Load())/surplusDivisor {
+		return false
+	}
+
+	a.mark(func(c *chunk) bool { return surplus[c] })
+	return true
+}
+
+func (a *Arena) mark(isSparse func(*chunk) bool) {
 	for i, chunks := range a.partial {
 		a.partial[i] = slices.DeleteFunc(chunks, func(c *chunk) bool {
 			c.sparse.Store(isSparse(c))
 			return c.sparse.Load()
 		})
 	}
-	return true
 }
 
 func (a *Arena) inSparseChunk(r ref) bool {

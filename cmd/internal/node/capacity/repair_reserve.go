@@ -70,7 +70,7 @@ func (mgr *Manager) headroom() (bytes int64, bounded bool) {
 	if err != nil { // limits.Disk logs it
 		free = s.Free
 	}
-	return int64(min(free, math.MaxInt64/2)) - int64(s.Reserve) - mgr.repairReserve.Load(), true
+	return int64(min(free, math.MaxInt64/2)) + mgr.store.RetainedBytes() - int64(s.Reserve) - mgr.repairReserve.Load(), true
 }
 
 // HasRoomForBackups implements host.Config.HasSpareSpace. Backups may use the repair reserve, because repairs can fill

@@ -134,7 +134,7 @@ func (mgr *Manager) measureReplicas(h *host.Host, m *partition.Map, self partiti
 		}
 	}
 
-	withoutIndex := max(int64(mgr.disk.Stored())-mgr.store.IndexBytes(), 0)
+	withoutIndex := max(int64(mgr.disk.Stored())-mgr.store.IndexBytes()-mgr.store.RetainedBytes(), 0)
 	usage.footprint = all
 	usage.amplification = min(float64(withoutIndex)/float64(max(all, 1)), maxAmplification)
 

@@ -1,0 +1,97 @@
+package capacity
+
+import (
+	"fmt"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+
+	"pipelinedht/cmd/internal/limits"
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+const testMemory = 24 << 20
+
+// memoryNode is an in-memory store with three replicas, and its Manager.
+type memoryNode struct {
+	*testing.T
+	*Manager
+	slots [3]storage.Slot
+}
+
+func newMemoryNode(t *testing.T) *memoryNode {
+	n := &memoryNode{T: t}
+	log := slog.New(slog.DiscardHandler)
+	store, err := storage.Open(storage.Options{Memory: testMemory, Logger: log})
+	n.must(err)
+	t.Cleanup(func() { n.must(store.Close()) })
+	disk, err := limits.OpenDisk(store, "", 0, limits.Memory{}, log)
+	n.must(err)
+	n.Manager = New(store, disk, 0, log)
+	n.updateRepairReserve()
+	for i := range n.slots {
+		n.slots[i], err = store.Create(1, partition.ID(i))
+		n.must(err)
+	}
+	return n
+}
+
+func (n *memoryNode) must(err error) {
+	n.Helper()
+	if err != nil {
+		n.Fatal(err)
+	}
+}
+
+// write stores count values of that size in each slot, taking turns as clients do. A size of 0 deletes the values.
+func (n *memoryNode) write(count, size int, slots ...storage.Slot) {
+	b, value := n.store.NewBatch(), make([]byte, size)
+	for i := range count {
+		for _, slot := range slots {
+			b.Put(slot, partition.KeyState{Key: fmt.Append(nil, i), Found: size > 0, Record: partition.Record{Value: value}})
+		}
+	}
+	n.must(b.Commit())
+}
+
+func (n *memoryNode) admitsNewReplica(bytes int) bool {
+	row := partition.Row{Primary: 2, InSync: []partition.NodeID{2}, MinInSync: 1}
+	return n.Admits(1)(&partition.Map{Level: partition.NewestLevel, Table: []partition.Row{row}}, 0, bytes)
+}
+
+func TestFreedMemoryIsAvailableForNewReplicas(t *testing.T) {
+	const replicaBytes = testMemory / 4
+	for _, valueBytes := range []int{100_000, 1000} { // a chunk for each value, or chunks that the replicas share
+		synctest.Test(t, func(t *testing.T) {
+			n := newMemoryNode(t)
+			n.write(replicaBytes/valueBytes, valueBytes, n.slots[:]...)
+			if n.admitsNewReplica(replicaBytes / 2) {
+				t.Fatalf("values of %d bytes: three replicas leave space for more", valueBytes)
+			}
+
+			n.write(replicaBytes/valueBytes, 0, n.slots[0])
+			n.must(n.store.Reclaim(t.Context(), false))
+			if !n.admitsNewReplica(replicaBytes / 2) {
+				headroom, _ := n.headroom()
+				t.Errorf("values of %d bytes: the headroom is %d after %d bytes were deleted", valueBytes, headroom, replicaBytes)
+			}
+		})
+	}
+}
+
+// A new replica cannot reuse retained memory if its values have another size.
+func TestRetainedMemoryDoesNotMakeNodeFull(t *testing.T) {
+	n := newMemoryNode(t)
+	n.write(testMemory/2/100_000, 100_000, n.slots[0])
+	n.write(testMemory/2/100_000, 0, n.slots[0])
+	if n.store.RetainedBytes() < testMemory/2 {
+		t.Fatalf("only %d bytes are retained", n.store.RetainedBytes())
+	}
+
+	n.write(testMemory/2/200_000, 200_000, n.slots[1])
+	free, _, err := n.store.Space()
+	if err != nil || free < testMemory/3 || n.store.RetainedBytes() > 0 {
+		t.Errorf("half of the memory is in use, but %d bytes are free and %d retained, %v", free, n.store.RetainedBytes(), err)
+	}
+}
