@@ -151,6 +151,9 @@ func SumBacklogs(v health.View, reports map[partition.NodeID]*status.NodeReport)
 	if 0 < counted && counted < c.Replicas { // assume the mean size for replicas that no primary has reported yet
 		c.BytesLeft = c.BytesLeft / int64(counted) * int64(c.Replicas)
 	}
+	if fastest > 0 && member.CountUnwritable(v) > 0 {
+		c.Stalled = false // a primary that sends nothing is waiting for the others' urgent repair
+	}
 	if fastest > 0 && !c.Stalled {
 		// Primaries cannot share their work, so the slowest determines the time left. A primary without a rate has just
 		// started, and is assumed to match the fastest.

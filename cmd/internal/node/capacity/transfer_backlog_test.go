@@ -53,3 +53,19 @@ func TestChangeOfPrimaryDoesNotCountAsTransferProgress(t *testing.T) {
 		t.Errorf("got %+v, want %+v", *got, want)
 	}
 }
+
+func TestPrimaryThatWaitsForUrgentRepairIsNotReportedAsStalled(t *testing.T) {
+	reports := map[partition.NodeID]*status.NodeReport{
+		1: {Replicas: &status.ReplicaReport{Backlog: &status.Backlog{Replicas: 1, Bytes: 1000, Rate: 10}}},
+		2: {Replicas: &status.ReplicaReport{Backlog: &status.Backlog{Replicas: 1, Bytes: 1000, Stalled: true}}},
+	}
+	for minInSync, want := range map[int]bool{1: true, 2: false} {
+		m := &partition.Map{Peers: []partition.Peer{{ID: 1}, {ID: 2}}, Table: []partition.Row{
+			{Primary: 1, InSync: []partition.NodeID{1}, Target: []partition.NodeID{1, 2}, MinInSync: minInSync},
+			{Primary: 2, InSync: []partition.NodeID{2}, Target: []partition.NodeID{2, 1}, MinInSync: 1},
+		}}
+		if got := SumBacklogs(health.View{Map: m}, reports); got.Stalled != want {
+			t.Errorf("with a minimum of %d: got %+v, want stalled: %v", minInSync, *got, want)
+		}
+	}
+}
