@@ -93,6 +93,9 @@ func OfCluster(o Observation, mayRead func(key string) bool) *status.Status {
 	s.takeUsage(mayRead)
 	s.takeStuckLocks(mayRead)
 	s.evaluate(m, o.Problem, o.NoLeader, replaceAfter)
+	if o.Problem == "" && !o.NoLeader && len(s.Diverged) == 0 {
+		s.offerFewerReplicas(m, spaces, replaceAfter)
+	}
 	s.reportMissingFounders(o.MissingFounders)
 	s.reportDivergence()
 	s.noteDifferences()

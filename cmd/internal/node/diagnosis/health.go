@@ -174,26 +174,32 @@ func (s *evaluation) evaluateKeys(m *partition.Map, noLeader bool) {
 	}
 }
 
-// countFull counts the partitions that reject new values, because the primary is full, or too few replicas or zones
-// have space.
+// countFull counts the partitions that reject new values while some node is full.
 func (s *evaluation) countFull(m *partition.Map) int {
-	var full []partition.NodeID
+	full := s.fullNodes()
+	if len(full) == 0 {
+		return 0
+	}
+	return member.CountRows(m, func(row *partition.Row) bool { return rejectsValues(m, row, full) })
+}
+
+func (s *evaluation) fullNodes() (full []partition.NodeID) {
 	for _, n := range s.Nodes {
 		if n.IsFull() {
 			full = append(full, n.ID)
 		}
 	}
-	if len(full) == 0 {
-		return 0
-	}
+	return full
+}
 
-	return member.CountRows(m, func(row *partition.Row) bool {
-		free := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return slices.Contains(full, id) })
-		if !slices.Contains(free, row.Primary) || len(free) < row.MinInSync {
-			return true
-		}
-		return spread.Required(m, row, 0) == spread.TwoZones && spread.Of(m, free) < spread.TwoZones
-	})
+// rejectsValues reports whether a partition rejects new values, because the primary is full, or too few replicas or
+// zones have space.
+func rejectsValues(m *partition.Map, row *partition.Row, full []partition.NodeID) bool {
+	free := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return slices.Contains(full, id) })
+	if !slices.Contains(free, row.Primary) || len(free) < row.MinInSync {
+		return true
+	}
+	return spread.Required(m, row, 0) == spread.TwoZones && spread.Of(m, free) < spread.TwoZones
 }
 
 // readsPhrase says which keys can be read while all partitions are served. It is the first half of a summary.

@@ -51,7 +51,11 @@ func (s *evaluation) missingBytes(v health.View, spaces map[partition.NodeID]par
 	if s.NoRoom == 0 && len(s.Lacking) == 0 {
 		return 0
 	}
+	return max(partition.Shortfall(RenderMap(v), spaces), s.meanReplicaBytes(spaces)*int64(s.NoRoom))
+}
 
+// meanReplicaBytes returns the mean size of the in-sync replicas on the nodes in spaces.
+func (s *evaluation) meanReplicaBytes(spaces map[partition.NodeID]partition.Space) int64 {
 	var used, replicas int64
 	for _, n := range s.Nodes {
 		if space, known := spaces[n.ID]; known {
@@ -59,7 +63,7 @@ func (s *evaluation) missingBytes(v health.View, spaces map[partition.NodeID]par
 			replicas += int64(n.ReplicaCount)
 		}
 	}
-	return max(partition.Shortfall(RenderMap(v), spaces), used/max(replicas, 1)*int64(s.NoRoom))
+	return used / max(replicas, 1)
 }
 
 // spaceRemedy says how to gain space. It points out a repair reserve at its cap, which is most likely a mistake.
