@@ -23,7 +23,11 @@ var processFaults = []fault{
 	{"kill Raft's leader", nil, func(s *faultState) { s.killForAWhile(s.mustLeader()) }},
 	{"kill two at once", hasFiveNodes, func(s *faultState) { // the most that three replicas can survive
 		first := s.randomMember()
-		s.killForAWhile(first, s.randomMember(first))
+		if second := s.randomMember(first); isFull(s.cluster) {
+			s.killTwoOfFullCluster(first, second)
+		} else {
+			s.killForAWhile(first, second)
+		}
 	}},
 	{"kill all at once", isDurable, func(s *faultState) {
 		all := s.shuffled()
