@@ -75,3 +75,30 @@ func TestFewerReplicasAreOfferedAfterZoneAndNodeAreLostOnlyIfTheyFit(t *testing.
 		})
 	}
 }
+
+func TestFewerReplicasRestoreWritesWhenNodesFillUpAfterOneLoss(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		keys := c.startFilled(128, make([]string, 4)...)
+		c.crash("d")
+		time.Sleep(2 * time.Minute)
+		for _, key := range numbered("more", 100) {
+			if !strings.HasPrefix(c.status("a").Summary, "all keys can be read and written") {
+				break
+			}
+			c.fill([]string{key}, time.Second)
+			keys = append(keys, key)
+		}
+
+		c.awaitStatus("no new values", "bring d back", "keep one replica less: dht config replicas 2")
+		c.configure("a", admin.SettingsChange{Replicas: 2})
+		c.awaitStatus("all keys can be read and written[")
+		c.expectStableMap()
+
+		_, err := c.node("a").Configure(c.ctx, admin.SettingsChange{Replicas: 3})
+		expectWords(t, err, "3 replicas do not fit")
+		c.startSized("e", 3*testDisk)
+		c.configure("a", admin.SettingsChange{Replicas: 3})
+		c.awaitStatus("all keys can be read and written[")
+		c.expectFilled(keys)
+	})
+}

@@ -58,8 +58,9 @@ func TestStatusOffersFewerReplicasOnlyIfThatIsNeededAndHelps(t *testing.T) {
 		edit func(*Observation, *partition.Map)
 		want string
 	}{
-		"stuck":          {func(*Observation, *partition.Map) {}, offer},
-		"nodes are full": {allFull, offer},
+		"stuck":                       {func(*Observation, *partition.Map) {}, offer},
+		"nodes are full":              {allFull, offer},
+		"a full node cannot catch up": {func(o *Observation, m *partition.Map) { allFull(o, m); m.Table[0].InSync = ids{1, 2} }, offer},
 		"node is forgotten": {func(_ *Observation, m *partition.Map) { m.Peers = m.Peers[:4] },
 			"writes fail for lack of space: add a node or space;"},
 		"two of five are left": {func(o *Observation, m *partition.Map) { ofFive(o, m); place(&m.Table[0], 1, 2) },
