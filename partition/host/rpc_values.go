@@ -80,8 +80,11 @@ func (h *Host) serveValues(caller rpc.Caller, from partition.NodeID, req rpc.Cal
 		return req, charge, err
 	}
 
-	if _, isRead := req.(*rpc.Read); isRead { // a blocked Read holds no value yet
+	switch req.(type) {
+	case *rpc.Read: // a blocked Read holds no value yet
 		defer time.AfterFunc(blockedAfter, func() { charge.Yield(rpc.MaxBatchedValue) }).Stop()
+	case *rpc.Looks: // it cannot leave values out, so it must not be refused again
+		caller.Context = charge.Context
 	}
 	return req, charge, h.Execute(caller, req)
 }
@@ -102,11 +105,7 @@ func (h *Host) tryWithin(
 
 	case *rpc.Looks:
 		err = h.Execute(caller, req)
-		bytes := 0
-		for _, l := range req.Looks {
-			bytes += len(l.Value)
-		}
-		return charge.Take(bytes), err
+		return !charge.IsRefused(), err
 
 	case *rpc.Steps:
 		// Steps have effects, so their values are measured first. A step that queues for a lock must not hold memory
@@ -119,35 +118,42 @@ func (h *Host) tryWithin(
 	return true, h.Execute(caller, req)
 }
 
+// tryReadWithin charges a Read before it loads its value, because thousands of them can run at once. It reserves the
+// largest possible size, but only from the first half of the share, which blocked requests may keep (P14). Beyond that, the
+// Read first learns the size of its value.
 func (h *Host) tryReadWithin(caller rpc.Caller, req *rpc.Read, share *replyShare, charge *admission.Charge) (isDone bool, err error) {
 	maxBytes := req.MaxBytes
-	if share.replies.IsScarce() { // learn the size first, or thousands of reads would each load a value only to drop it
-		req.MaxBytes = min(maxBytes, freeReplyBytes)
+	if !share.replies.IsScarce() && charge.Take(maxBytes) {
+		return true, h.Execute(caller, req)
 	}
+
+	charge.Release()
+	req.MaxBytes = min(maxBytes, charge.Free())
 	err = h.Execute(caller, req)
 
 	size := req.Result.Record.LeftOut
-	if 0 < size && size <= maxBytes {
-		charge.Take(size)
-		return false, err
+	if size == 0 || size > maxBytes {
+		return true, err
 	}
-	if !charge.Take(len(req.Result.Record.Value)) {
-		req.Result.Close()
-		return false, err
-	}
-	return true, err
+	charge.Refuse(size)
+	return false, err
 }
 
 // measureGets returns the size of the values that steps would read now.
 func (ex *executor) measureGets(routes *router.Routes, steps []*txn.Step) int {
 	var bytes atomic.Int64
 	readAll(len(steps), func(i int) {
-		key := steps[i].Line.Op.Key
 		if steps[i].Line.Get {
-			res, _ := ex.replicas.get(routes.PartitionOf(key), key, 0) // the step reports any error
-			bytes.Add(int64(len(res.Record.Value) + res.Record.LeftOut))
-			res.Close()
+			bytes.Add(int64(ex.valueSize(routes, steps[i].Line.Op.Key)))
 		}
 	})
 	return min(int(bytes.Load()), steps[0].MaxBytes)
+}
+
+// valueSize returns the size of a key's stored value, without loading more than a few KiB. The read that follows reports
+// any error.
+func (ex *executor) valueSize(routes *router.Routes, key []byte) int {
+	res, _ := ex.replicas.get(routes.PartitionOf(key), key, 0)
+	defer res.Close()
+	return len(res.Record.Value) + res.Record.LeftOut
 }

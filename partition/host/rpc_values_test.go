@@ -298,3 +298,28 @@ func TestFastPathServesPagesOnlyWhileConnectionKeepsUp(t *testing.T) {
 		}
 	})
 }
+
+// Thousands of reads can be between the store and the core's lock at once, each with its value.
+func TestReadsAreChargedBeforeTheyLoadTheirValues(t *testing.T) {
+	withPages(t, func(t *testing.T, r *replyTest) {
+		paused := make(chan struct{})
+		r.primary.replicas.afterRead = func() { <-paused }
+		var replies []*unsentReply
+		for range 30 {
+			replies = append(replies, r.serve(2, readPage()))
+		}
+
+		usage := r.primary.ReplyUsage()
+		if usage.Used < usage.Size/2 || usage.Used > usage.Size/2+rpc.MaxBatchedValue {
+			t.Errorf("got %+v, want half of the share reserved", usage)
+		}
+		close(paused)
+		synctest.Wait()
+		for _, reply := range replies {
+			if !reply.isDone || reply.err != nil {
+				t.Errorf("got %+v, want a reply", reply)
+			}
+			reply.sent()
+		}
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"pipelinedht/partition/admission"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
@@ -14,14 +15,15 @@ import (
 
 // optimisticRead executes one round of a read-only transaction that takes no locks. Both rounds ask the core for the
 // state of the keys. The read round then reads their records, and checks whether the keys are settled, in which case
-// the coordinator may skip the validation round.
-func (ex *executor) optimisticRead(routes *router.Routes, req *rpc.Looks) error {
+// the coordinator may skip the validation round. The values are charged to memory. If that refuses, the results are
+// incomplete, and must be discarded.
+func (ex *executor) optimisticRead(routes *router.Routes, req *rpc.Looks, memory *admission.Charge) error {
 	err := ex.checkLooks(req.Looks, (*replica.Node).Look)
 	if err != nil || !req.AreFirst || mustLock(req.Looks) {
 		return err
 	}
 
-	err = ex.readOptimisticRecords(routes, req.Looks)
+	err = ex.readOptimisticRecords(routes, req.Looks, memory)
 	if err != nil || mustLock(req.Looks) {
 		return err
 	}
@@ -46,7 +48,7 @@ func mustLock(looks []*txn.Look) bool {
 
 // readOptimisticRecords reads the records for the read round of an optimistic read. It stops once the values exceed
 // txn.MaxValueBytes in total.
-func (ex *executor) readOptimisticRecords(routes *router.Routes, looks []*txn.Look) error {
+func (ex *executor) readOptimisticRecords(routes *router.Routes, looks []*txn.Look, memory *admission.Charge) error {
 	budget := txn.MaxValueBytes
 	var prefetch prefetcher
 	for i, l := range looks {
@@ -55,10 +57,19 @@ func (ex *executor) readOptimisticRecords(routes *router.Routes, looks []*txn.Lo
 			ex.replicas.warm(routes.PartitionOf(key), key)
 		})
 
+		if memory.IsRefused() {
+			if l.Get {
+				memory.Refuse(ex.valueSize(routes, l.Key))
+			}
+			continue
+		}
 		if err := ex.readOptimisticRecord(routes, l, budget); err != nil || !l.AtRest {
 			return err
 		}
 		budget -= len(l.Value)
+		if !memory.Take(len(l.Value)) {
+			l.Value = nil
+		}
 	}
 	return nil
 }
