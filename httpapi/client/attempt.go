@@ -27,6 +27,7 @@ type attempt struct {
 	timeLeft        time.Duration // time from the start of the attempt to the caller's deadline
 	isRouted        bool          // the node was picked as the key's primary
 	isFirstDelivery bool          // no other attempt of this call can have taken effect
+	uploadStart     time.Time     // when sendAndRead began to send a large body; otherwise zero
 
 	ctx   context.Context
 	abort context.CancelCauseFunc
@@ -50,6 +51,9 @@ func (a *attempt) sendAndRead() (body []byte, header http.Header, err error) {
 	if a.timeout < a.timeLeft { // a timer that can never fire would still cost a short call 3 % of its CPU
 		idle = time.AfterFunc(a.timeout, func() { a.abort(errIdle) })
 		defer idle.Stop()
+	}
+	if a.call.uploadTime() > 0 {
+		a.uploadStart = time.Now()
 	}
 
 	resp, err := a.send()
@@ -270,7 +274,9 @@ func (a *attempt) shouldFailOver() bool {
 	// may survive it.
 	hasAlternative := slices.ContainsFunc(nodes, func(other *node) bool { return other != a.node && other.isAlive() })
 	isSafe := a.call.isRetryable() || a.toleratesUnknown || !a.sent.Load()
-	return hasAlternative && isSafe && a.node.health() == nodeUnresponsive
+	// A large write's timeout allows minutes for a slow link, but a frozen node gets no longer than for a small write.
+	isLate := !a.uploadStart.IsZero() && time.Since(a.uploadStart) >= retryTimeout+a.call.wait
+	return hasAlternative && (isSafe || isLate) && a.node.health() == nodeUnresponsive
 }
 
 // shouldMoveWatch reports whether a watch is receiving nothing from a node that the cluster bypasses as slow, while

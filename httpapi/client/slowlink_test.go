@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -231,6 +232,16 @@ func putIfAbsent(t *testing.T, c *client.Client, size int, timeout time.Duration
 	return err
 }
 
+func TestLargePlainPutOutlastsAMinuteAtResponsiveNode(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		link := &slowLink{rate: 30_000}
+
+		_, err := link.client(t, 2).Put(t.Context(), "k", make([]byte, 4<<20), client.PutOptions{})
+
+		mustSucceed(t, err)
+	})
+}
+
 func TestLargeWriteIsSentOnceOverSlowLink(t *testing.T) {
 	for _, c := range []struct{ nodes, size int }{{1, 900_000}, {2, 900_000}, {2, 2 << 20}} {
 		simulated(t, func(t *testing.T) {
@@ -270,6 +281,24 @@ func TestHedgeOfDeadConnectionFinishesSlowUpload(t *testing.T) {
 
 		if err != nil || link.requests.Load() != 2 {
 			t.Errorf("got %v after %d requests, want success after two", err, link.requests.Load())
+		}
+	})
+}
+
+// A plain put cannot move to another node, but its caller need not wait out an upload that has stopped.
+func TestLargePutAtFrozenNodeIsUnknownAfterAMinute(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		link := &slowLink{}
+		link.serve = func(n int32, w http.ResponseWriter, r *http.Request) bool {
+			link.frozen.Store(r.Host, true)
+			return hangOnce(n, w, r)
+		}
+		start := time.Now()
+
+		_, err := link.client(t, 2).Put(t.Context(), "k", make([]byte, 8<<20), client.PutOptions{})
+
+		if took := time.Since(start); !errors.Is(err, client.ErrUnknown) || took.Round(10*time.Second) != time.Minute {
+			t.Errorf("got %v after %v, want ErrUnknown after a minute", err, took)
 		}
 	})
 }
