@@ -115,7 +115,7 @@ function isInDate(cert) {
 function readFiles() {
 	const cert = fileOf("DHT_CERT")
 	const key = cert && (fileOf("DHT_KEY") ?? cert)
-	if (key?.includes("ENCRYPTED")) {
+	if (/^(-----BEGIN |Proc-Type: 4,)ENCRYPTED/m.test(String(key))) {
 		const path = pathOf("DHT_KEY") || pathOf("DHT_CERT")
 		throw new Error(`DHT_KEY: ${path}: the private key is encrypted, which is not supported: openssl pkey -in FILE -out NEW_FILE decrypts it`)
 	}

@@ -124,3 +124,11 @@ test("says that a private key is encrypted", () => {
 		assert.throws(optionsForTLS, /encrypted\.key: the private key is encrypted/)
 	}
 })
+
+test("accepts a plain private key whose comment mentions encryption", () => {
+	const text = `# UNENCRYPTED\n${readFileSync(file("client.key"))}`
+	writeFileSync(file("commented.key"), text)
+	Object.assign(process.env, { DHT_CERT: file("client.crt"), DHT_KEY: file("commented.key") })
+
+	assert.equal(String(optionsForTLS().key), text)
+})
