@@ -81,7 +81,7 @@ func (c *caller) disconnect() {
 // protocol, and headers are whole lines.
 func (c *caller) do(start, headers, body string, check func(io.Reader) error) (err error) {
 	defer func() {
-		if err != nil && err != errRejected {
+		if err != nil && !errors.Is(err, errRejected) {
 			c.disconnect()
 		}
 	}()
@@ -114,7 +114,7 @@ func (c *caller) do(start, headers, body string, check func(io.Reader) error) (e
 	case err != nil:
 		return err
 	case resp.StatusCode == http.StatusServiceUnavailable:
-		return errRejected
+		return fmt.Errorf("%w: %.200s", errRejected, bytes.TrimSpace(text))
 	}
 	return fmt.Errorf("%s: got %d %.300s", start, resp.StatusCode, text)
 }
@@ -150,7 +150,7 @@ func (s *script) check(body io.Reader) (rejection error) {
 		case err != nil:
 			return err
 		case bytes.HasPrefix(line, []byte(`{"status":503`)):
-			rejection = errRejected
+			rejection = fmt.Errorf("%w: %.200s", errRejected, bytes.TrimSpace(line))
 		case !bytes.HasPrefix(line, []byte(`{"status":200`)) || string(value) != want:
 			return wrongAnswer{fmt.Errorf("result %d is %.300s, want the value %.20q", i+1, line, want)}
 		}

@@ -43,6 +43,7 @@ type stage struct {
 type tally struct {
 	crowd
 	succeeded, rejected atomic.Int64
+	lastRejection       atomic.Pointer[error]
 }
 
 func startStage(t *testing.T, l load, withTLS bool) *stage {
@@ -182,7 +183,7 @@ func randomText(seed, size int) string {
 }
 
 // errRejected is the result of a call that got a 503, in whole or in part.
-var errRejected = errors.New("the node is busy")
+var errRejected = errors.New("503")
 
 // wrongAnswer is the result of a call whose response was complete, but not the expected one.
 type wrongAnswer struct{ error }
@@ -226,6 +227,9 @@ func (s *stage) startCrowds(crowds []crowd) (stop func()) {
 		running.Wait()
 		for _, tally := range s.tallies {
 			s.t.Logf("%s: %d calls succeeded, and %d were rejected", tally.name, tally.succeeded.Load(), tally.rejected.Load())
+			if err := tally.lastRejection.Load(); err != nil {
+				s.t.Logf("the last rejection: %v", *err)
+			}
 		}
 	})
 	s.t.Cleanup(stop)
@@ -244,6 +248,7 @@ func (s *stage) count(ctx context.Context, tally *tally, err error) error {
 	case ctx.Err() != nil:
 	case errors.Is(err, errRejected) || mayDisconnect:
 		tally.rejected.Add(1)
+		tally.lastRejection.Store(&err)
 		time.Sleep(200 * time.Millisecond)
 	default:
 		return err
