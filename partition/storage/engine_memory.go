@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -29,10 +30,16 @@ type memoryEngine struct {
 	mu   sync.RWMutex // guards maps
 	maps map[Slot]*memory.Map
 
+	// checksAfterDrop is how many more calls of reclaim look for the memory of a dropped replica; none if 0 or less.
+	checksAfterDrop atomic.Int64
+
 	applyMu   sync.Mutex // held by apply; guards the following
 	changed   map[Slot]*memory.Map
 	expiryKey []byte // scratch buffer
 }
+
+// maxChecksAfterDrop allows for a dropped replica's records being freed in the background, which takes some seconds.
+const maxChecksAfterDrop = 15
 
 func newMemoryEngine(limit int64) *memoryEngine {
 	if limit == 0 {
@@ -176,6 +183,7 @@ func (e *memoryEngine) unlockChanged() {
 			e.mu.Lock()
 			delete(e.maps, s)
 			e.mu.Unlock()
+			e.checksAfterDrop.Store(maxChecksAfterDrop)
 		}
 	}
 	clear(e.changed)
@@ -210,9 +218,13 @@ func (s *Store) RetainedBytes() int64 {
 
 // reclaim defragments the arenas, so that the chunks that deletes have left sparse can be released. It works in small
 // steps, because each step blocks the readers and writers of a map.
-func (e *memoryEngine) reclaim(ctx context.Context, _ bool) error {
+//
+// It empties fuller chunks only if the node is full, or has dropped a replica. Clients that delete values often write
+// new ones, which would need additional memory while the chunks are being emptied.
+func (e *memoryEngine) reclaim(ctx context.Context, lowSpace bool) error {
 	var sparse []*memory.Map
-	isShort := e.residentBytes() > e.limit/2
+	hasDropped := e.checksAfterDrop.Add(-1) >= 0
+	isShort := lowSpace || (hasDropped && e.residentBytes() > e.limit/2)
 	if (isShort && e.arena.MarkSurplus()) || e.arena.MarkSparse() {
 		e.mu.RLock()
 		sparse = slices.Collect(maps.Values(e.maps))

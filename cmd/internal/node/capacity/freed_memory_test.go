@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/partition"
@@ -70,7 +71,10 @@ func TestFreedMemoryIsAvailableForNewReplicas(t *testing.T) {
 				t.Fatalf("values of %d bytes: three replicas leave space for more", valueBytes)
 			}
 
-			n.write(replicaBytes/valueBytes, 0, n.slots[0])
+			b := n.store.NewBatch()
+			b.Drop(1, 0, n.slots[0])
+			n.must(b.Commit())
+			time.Sleep(time.Second) // the records are freed in the background
 			n.must(n.store.Reclaim(t.Context(), false))
 			if !n.admitsNewReplica(replicaBytes / 2) {
 				headroom, _ := n.headroom()
@@ -94,4 +98,38 @@ func TestRetainedMemoryDoesNotMakeNodeFull(t *testing.T) {
 	if err != nil || free < testMemory/3 || n.store.RetainedBytes() > 0 {
 		t.Errorf("half of the memory is in use, but %d bytes are free and %d retained, %v", free, n.store.RetainedBytes(), err)
 	}
+}
+
+func TestFullNodeReleasesMemoryOfDeletedValues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const count, valueBytes = testMemory / 4 / 1000, 1000
+		n := newMemoryNode(t)
+		n.write(count, valueBytes, n.slots[:]...)
+		n.write(count, 0, n.slots[0])
+		n.must(n.store.Reclaim(t.Context(), true))
+		if !n.admitsNewReplica(testMemory / 8) {
+			t.Error("a third of the values were deleted, but their memory is not available")
+		}
+	})
+}
+
+// Chunks take no new records while they are being emptied, so values that are written meanwhile need more memory.
+func TestReplacingDeletedValuesTakesNoMoreMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const count, valueBytes = testMemory / 4 / 1000, 1000
+		n := newMemoryNode(t)
+		n.write(count, valueBytes, n.slots[:]...)
+		before, _, _ := n.store.Space()
+
+		n.write(count, 0, n.slots[0])
+		reclaimed := make(chan error, 1)
+		go func() { reclaimed <- n.store.Reclaim(t.Context(), false) }()
+		synctest.Wait()
+		n.write(count, valueBytes, n.slots[0])
+		free, _, _ := n.store.Space()
+		n.must(<-reclaimed)
+		if free < before-1<<20 {
+			t.Errorf("%d bytes were free before the values were replaced, but only %d afterwards", before, free)
+		}
+	})
 }
