@@ -10,6 +10,7 @@ import (
 )
 
 func TestWritesReturnAfterTwoOfFiveNodesDieOnSmallDisks(t *testing.T) {
+	skipUnlessEveryLoss(t)
 	const diskBytes = 192 << 20
 	var nodes []*harness.Node
 	for i := range 5 {

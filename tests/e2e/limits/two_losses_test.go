@@ -4,6 +4,7 @@ package limits_test
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"regexp"
@@ -19,6 +20,15 @@ const (
 	// lossSpace is how much an in-memory node of these tests can store, which is half of its memory limit.
 	lossSpace = 128 << 20
 )
+
+var everyLoss = flag.Bool("every-loss", false, "also run the slow tests of two losses that the simulation duplicates")
+
+func skipUnlessEveryLoss(t *testing.T) {
+	t.Helper()
+	if !*everyLoss {
+		t.Skip("the soak simulates this case; to run it with real nodes, pass -every-loss")
+	}
+}
 
 // startInMemory starts a cluster of small in-memory nodes, one for each of the zones. A zone may be "".
 func startInMemory(t *testing.T, zones []string, args ...string) (nodes []*harness.Node) {
@@ -126,6 +136,7 @@ func TestStatusAdviceRestoresWritesAfterZoneAndNodeAreLost(t *testing.T) {
 }
 
 func TestStatusDoesNotOfferTwoReplicasThatDoNotFit(t *testing.T) {
+	skipUnlessEveryLoss(t)
 	nodes, _ := loseZoneAndNode(t, 0.68)
 	awaitStatus(t, nodes[0], "no writes until another replica is in sync")
 	awaitQuietMap(t, nodes[0])
