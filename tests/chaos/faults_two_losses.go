@@ -88,7 +88,8 @@ func (s *faultState) killTwoOfFullCluster(victims ...*member) {
 	s.kill(victims...)
 	for p, evidence := range s.watchRepair(observer, before, alive) {
 		startedOver := regexp.MustCompile(fmt.Sprintf(`a snapshot begins again.* partition=%d `, p))
-		if !slices.ContainsFunc(s.healthy(), func(m *member) bool { return startedOver.MatchString(m.Log()[logged[m]:]) }) {
+		wasShort := len(alive.among(before.Table[p].InSync)) < minInSync // otherwise only the third replica has a snapshot
+		if !wasShort || !slices.ContainsFunc(s.healthy(), func(m *member) bool { return startedOver.MatchString(m.Log()[logged[m]:]) }) {
 			s.must(fmt.Errorf("partition %d got a third replica before others had their second: %s", p, evidence))
 		}
 	}
