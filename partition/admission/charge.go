@@ -51,9 +51,6 @@ func (c *Charge) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// Free returns how many bytes cost nothing.
-func (c *Charge) Free() int { return c.free }
-
 // Take reports whether the request may keep n more bytes. After one refusal, it refuses everything until Await.
 func (c *Charge) Take(n int) bool {
 	if c == nil {

@@ -96,7 +96,9 @@ func (h *Host) tryWithin(
 ) (isDone bool, err error) {
 	switch req := req.(type) {
 	case *rpc.Read:
-		return h.tryReadWithin(caller, req, share, charge)
+		if !h.chargeRead(routes, req, share, charge) {
+			return false, nil
+		}
 
 	case *rpc.Batch:
 		// Writes must be neither repeated nor kept waiting, so their batch leaves out the values that do not fit.
@@ -118,25 +120,17 @@ func (h *Host) tryWithin(
 	return true, h.Execute(caller, req)
 }
 
-// tryReadWithin charges a Read before it loads its value, because thousands of them can run at once. It reserves the
-// largest possible size, but only from the first half of the share, which blocked requests may keep (P14). Beyond that, the
-// Read first learns the size of its value.
-func (h *Host) tryReadWithin(caller rpc.Caller, req *rpc.Read, share *replyShare, charge *admission.Charge) (isDone bool, err error) {
-	maxBytes := req.MaxBytes
-	if !share.replies.IsScarce() && charge.Take(maxBytes) {
-		return true, h.Execute(caller, req)
+// chargeRead charges a Read before it loads its value, because thousands of them can run at once. It reserves the largest
+// possible size, but only from the first half of the share, which blocked requests may keep (P14). Beyond that it looks
+// up the real size, and reports whether the value is small enough to need no memory.
+func (h *Host) chargeRead(routes *router.Routes, req *rpc.Read, share *replyShare, charge *admission.Charge) bool {
+	if !share.replies.IsScarce() && charge.Take(req.MaxBytes) {
+		return true
 	}
 
 	charge.Release()
-	req.MaxBytes = min(maxBytes, charge.Free())
-	err = h.Execute(caller, req)
-
-	size := req.Result.Record.LeftOut
-	if size == 0 || size > maxBytes {
-		return true, err
-	}
-	charge.Refuse(size)
-	return false, err
+	size := h.executor.valueSize(routes, req.Key)
+	return size > req.MaxBytes || (charge.Take(size) && charge.IsEmpty())
 }
 
 // measureGets returns the size of the values that steps would read now.

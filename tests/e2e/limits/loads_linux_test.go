@@ -30,8 +30,9 @@ type load struct {
 	peerEnv   []string // their environment
 	// viaPeers makes the clients call the other nodes, for keys of which the target is the primary. The links to the
 	// target then carry linkBytesPerSecond each.
-	viaPeers bool
-	restarts bool // the target is killed under the load, and started again
+	viaPeers    bool
+	breaksLinks bool // those links break once under the load
+	restarts    bool // the target is killed under the load, and started again
 
 	// allowedPercent is the highest allowed peak, as a percentage of the limit. 0 means 100.
 	allowedPercent int
@@ -61,7 +62,8 @@ var loads = []load{
 	{name: "puts of pages from Go", limitMiB: 256, crowds: []crowd{goPuts(1900, pageBytes)}},
 	{name: "idle connections and uploads", limitMiB: 256, crowds: []crowd{idleAfterPut(950, pageBytes), puts(64, 1_000_000)}},
 
-	{name: "batches from eleven nodes", limitMiB: 256, peers: 11, viaPeers: true, crowds: []crowd{getBatches(2200, 20, pageBytes)}},
+	{name: "batches from eleven nodes", limitMiB: 256, peers: 11, viaPeers: true, crowds: []crowd{getBatches(1100, 20, pageBytes)}},
+	{name: "batches from eleven nodes and broken links", limitMiB: 256, peers: 11, viaPeers: true, breaksLinks: true, crowds: []crowd{getBatches(1100, 20, pageBytes)}},
 	{name: "gets from eleven nodes", limitMiB: 256, peers: 11, viaPeers: true, crowds: []crowd{gets(5500, pageBytes)}},
 	{name: "transactions from eleven nodes", limitMiB: 256, peers: 11, viaPeers: true, crowds: []crowd{getTransactions(1650, 16, pageBytes)}},
 	{name: "locking transactions from eleven nodes", limitMiB: 256, peers: 11, viaPeers: true, crowds: []crowd{lockingTransactions(330, 8, pageBytes)}},
@@ -122,6 +124,9 @@ func (l load) run(t *testing.T, withTLS bool) {
 	}
 
 	time.Sleep(*loadLength / 2)
+	if l.breaksLinks {
+		s.breakLinks()
+	}
 	s.awaitProgress()
 	time.Sleep(*loadLength / 2)
 	peak = max(peak, anonymousPeakMiB(t, s.target))

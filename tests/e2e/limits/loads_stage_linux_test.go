@@ -37,6 +37,7 @@ type stage struct {
 	ring    *harness.Ring
 	stored  map[string]string
 	tallies []*tally
+	links   sync.Map // its keys are the connections from other nodes to the target, if they are forwarded
 }
 
 // tally counts the calls of one crowd.
@@ -98,7 +99,7 @@ func (s *stage) startTarget(spec harness.Spec) {
 		links := harness.Listen(t)
 		t.Cleanup(func() { links.Close() })
 		spec.Advertise = fmt.Sprint("localhost:", links.Addr().(*net.TCPAddr).Port)
-		go serveLinks(links, &address)
+		go s.serveLinks(links, &address)
 	}
 
 	s.target = harness.StartSpec(t, spec)
@@ -107,12 +108,13 @@ func (s *stage) startTarget(spec harness.Spec) {
 }
 
 // serveLinks forwards connections to the target, and limits the rate of its replies on each.
-func serveLinks(links net.Listener, target *atomic.Pointer[string]) {
+func (s *stage) serveLinks(links net.Listener, target *atomic.Pointer[string]) {
 	for {
 		in, err := links.Accept()
 		if err != nil {
 			return
 		}
+		s.links.Store(in, true)
 		go func() {
 			defer in.Close()
 			if target.Load() == nil {
@@ -128,6 +130,13 @@ func serveLinks(links net.Listener, target *atomic.Pointer[string]) {
 			}()
 			_, _ = io.Copy(in, &slowReader{Reader: out, bytesPerSecond: linkBytesPerSecond})
 		}()
+	}
+}
+
+// breakLinks closes the connections to the target. The other nodes then retry each operation of their batches singly.
+func (s *stage) breakLinks() {
+	for link := range s.links.Range {
+		link.(net.Conn).Close()
 	}
 }
 
