@@ -139,7 +139,7 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 func (s *Service) slotsFor(ops int) int { return min(1+ops/opsPerSlot, s.limits.Requests) }
 
 // ReadLarge reads a value that Execute omitted. The caller must close the Value. If ReadLarge has to wait for memory, it
-// leaves out the group's remaining values too.
+// may leave out the group's remaining values too.
 func (b *Batch) ReadLarge(ctx context.Context, op *BatchOp) (Value, error) {
 	size := op.Result.Record.LeftOut
 	if size == 0 { // only a read that passed Execute's permission check can have left a value out

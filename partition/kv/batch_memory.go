@@ -126,9 +126,10 @@ func (b *Batch) call(requests []*partition.Request, keepsWaiting bool) error {
 
 // releaseValues leaves out the values that the group still holds, and releases their memory once the earlier results have
 // been sent. A batch calls it before it waits for a large value, because batches that hold large values may be waiting
-// for that memory.
+// for that memory. They wait for at most half of it, so the group keeps its values unless the budget is scarce. Reading
+// them again costs a round trip each.
 func (b *Batch) releaseValues() {
-	if b.values.IsEmpty() {
+	if b.values.IsEmpty() || !b.service.values.IsScarce() {
 		return
 	}
 	admission.LeaveOutValues(b.group)

@@ -190,7 +190,7 @@ func TestSlowReadersOfBatchesHoldTheirValuesButDoNotBlockOthers(t *testing.T) {
 }
 
 // A batch with a long line holds memory for large values while it waits for that of small values. A batch that has read
-// small values must therefore not keep them while it waits for a large value.
+// small values may therefore keep them while it waits for a large value only if half of the budget stays free.
 func TestBatchesWithLargeAndSmallValuesDoNotWaitForEachOther(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.start("b", withBudgets(1<<20), func(cfg *Config) { cfg.Limits.ValueBytes, cfg.Limits.LargeBytes = 1<<20, 1<<20 })
@@ -216,8 +216,8 @@ func TestBatchesWithLargeAndSmallValuesDoNotWaitForEachOther(t *testing.T) {
 			})
 		}
 		time.Sleep(300 * time.Millisecond)
-		if used := c.limitUsed("b", "batch_value_bytes"); used != 0 {
-			t.Errorf("batches that wait for a large value hold %d bytes of small ones", used)
+		if used := c.limitUsed("b", "batch_value_bytes"); used == 0 || used > 1<<19 {
+			t.Errorf("batches that wait for a large value hold %d bytes of small ones, want some, and at most half of the budget", used)
 		}
 		conn.Close()
 		callers.Wait()
