@@ -19,6 +19,10 @@ const maxBacklog = 128
 // So only the first few requests for each key ask for a slot directly. All others together may hold or await only a part
 // of the slots, which leaves room beside the backlogs of several keys. It is safe for concurrent use.
 type KeyBudget struct {
+	// ShedsBacklog lets other Budgets shed the requests that queue behind a hot key, to free what those hold. Set it before
+	// the first call of Admit.
+	ShedsBacklog bool
+
 	all, contended *Budget
 
 	mu          sync.Mutex
@@ -56,9 +60,7 @@ func (b *KeyBudget) Admit(ctx context.Context, keys []string) (h KeyHold, err er
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, Timeout) // for both queues together
 		defer cancel()
-		waiting, endWait := Waiting(ctx) // the backlog must not keep memory from other requests
-		h.contended, err = b.contended.Admit(waiting, 1)
-		endWait()
+		h.contended, err = b.awaitContended(ctx)
 		if err != nil {
 			return KeyHold{}, err
 		}
@@ -70,6 +72,15 @@ func (b *KeyBudget) Admit(ctx context.Context, keys []string) (h KeyHold, err er
 		return KeyHold{}, err
 	}
 	return h, nil
+}
+
+func (b *KeyBudget) awaitContended(ctx context.Context) (*Hold, error) {
+	if b.ShedsBacklog {
+		var endWait func()
+		ctx, endWait = Waiting(ctx)
+		defer endWait()
+	}
+	return b.contended.Admit(ctx, 1)
 }
 
 // Usage describes all slots. It includes the requests that were rejected behind the backlog of a hot key.

@@ -111,6 +111,7 @@ func New(cfg Config) *Service {
 		addedWatches:   admission.NewQuota(int64(scale.WaitingSockets / 2)),
 		connections:    func() ConnectionUsage { return ConnectionUsage{} },
 	}
+	s.transactions.ShedsBacklog = true // it holds lines; the backlog of s.readers would also be shed for its slots
 
 	// More cores do not store large values faster, so Limits.LargeBytes does not grow with the readers.
 	s.results = s.memory

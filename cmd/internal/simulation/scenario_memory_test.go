@@ -273,3 +273,21 @@ func TestBacklogOfLargeTransactionsOnHotKeyLeavesMemoryToOthers(t *testing.T) {
 		c.expectEmptyBudgets()
 	})
 }
+
+// These transactions hold a slot while they queue for the few slots of transactions with gets. They hold no lines, so
+// shedding them would free no memory.
+func TestBurstOfSmallTransactionsOnHotKeyIsNotShed(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		w := c.startSmall()
+		lines := addLine(c.keyAt("c", "hot"), 1) + "\n" + getLine(c.keyAt("a", "settings"))
+		c.net.slow(2 * time.Millisecond)
+
+		const burst = 350
+		w.add(burst, w.request("POST", "/db?atomic", []byte(lines), ndjsonHeaders...))
+		w.running.Wait()
+
+		if w.statuses[http.StatusOK] != burst {
+			t.Errorf("got the statuses %v, want only successes", w.statuses)
+		}
+	})
+}
