@@ -1,10 +1,12 @@
 package httpapi
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"time"
@@ -24,6 +26,9 @@ import (
 // maxAtomicBody limits a transaction's size in bytes, because primaries hold its pending writes (intents) in memory.
 const maxAtomicBody = 1 << 20
 
+// maxEarlyBody is how many bytes of a transaction are read before it waits for memory.
+const maxEarlyBody = 16 << 10
+
 var errOtherOpFailed = httpErrorf(http.StatusFailedDependency, "another line has failed: nothing was changed")
 
 // serveAtomic handles a transaction.
@@ -41,13 +46,11 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 		}
 	}
 
-	var parsed kv.TransactionMemory
-	if r.ContentLength <= maxAtomicBody { // readBody rejects a longer one at once
-		if parsed, err = s.service.ReserveTransaction(r.Context(), int(r.ContentLength)); err != nil {
-			return err
-		}
-		defer parsed.Release()
+	r, parsed, err := s.reserveTransaction(r)
+	if err != nil {
+		return err
 	}
+	defer parsed.Release()
 	body, release, err := s.keys.limiter.readBody(w, r, maxAtomicBody, "transaction")
 	defer release()
 	if err != nil {
@@ -86,6 +89,29 @@ func (s *batchHandler) serveAtomic(w http.ResponseWriter, r *http.Request, parse
 	}
 
 	return results.send(w, r)
+}
+
+// reserveTransaction waits for a transaction's memory, and returns the request from which to read its body. A short body
+// is measured first, so that it neither queues for the worst case nor holds memory while its client sends it.
+func (s *batchHandler) reserveTransaction(r *http.Request) (_ *http.Request, m kv.TransactionMemory, err error) {
+	lines, length := txn.MaxLines, int(r.ContentLength)
+	switch {
+	case r.ContentLength > maxAtomicBody: // readBody rejects it at once
+		length = 0
+	case length < 0, kv.MaxFreeBody < length && length <= maxEarlyBody:
+		in := bufio.NewReaderSize(r.Body, maxEarlyBody+1)
+		start, err := in.Peek(in.Size())
+		if err == io.EOF {
+			lines, length = min(bytes.Count(start, newline)+1, lines), len(start)
+		} else if err != nil {
+			return r, m, bodyError(err, "transaction", len(start))
+		}
+		r = r.WithContext(r.Context()) // a copy, because the server still uses the original body
+		r.Body = io.NopCloser(in)
+	}
+
+	m, err = s.service.ReserveTransaction(r.Context(), lines, length)
+	return r, m, err
 }
 
 func isReadOnly(lines []batchLine) bool {

@@ -18,8 +18,8 @@ import (
 const maxTransactionSlots = 2
 
 const (
-	// maxFreeBody is the size in bytes up to which the limit on connections covers a transaction.
-	maxFreeBody = 4 << 10
+	// MaxFreeBody is the size in bytes up to which the limit on connections covers a transaction.
+	MaxFreeBody = 4 << 10
 	// transactionLineBytes is the memory that each operation of a running transaction takes, besides its key and value.
 	transactionLineBytes = 2 << 10
 )
@@ -30,15 +30,16 @@ type TransactionMemory struct {
 	hold    *admission.Hold
 }
 
-// ReserveTransaction waits until the node has memory for a transaction whose body has the given length, which is negative
-// if it is unknown. A server calls it before it reads the body, and releases the memory after the response.
-func (s *Service) ReserveTransaction(ctx context.Context, length int) (m TransactionMemory, err error) {
+// ReserveTransaction waits until the node has memory for a transaction with at most the given number of lines. The length
+// of its body is negative if it is unknown. A server calls it before it reads a long body, and releases the memory after
+// the response.
+func (s *Service) ReserveTransaction(ctx context.Context, lines, length int) (m TransactionMemory, err error) {
 	if length < 0 {
 		length = SmallValue
 	}
 	m.service = s
-	if length > maxFreeBody {
-		m.hold, err = s.lines.Admit(ctx, s.transactionUnits(txn.MaxLines, length))
+	if units := s.transactionUnits(lines, length); length > MaxFreeBody && units > 0 {
+		m.hold, err = s.lines.Admit(ctx, units)
 	}
 	return m, err
 }

@@ -291,3 +291,32 @@ func TestBurstOfSmallTransactionsOnHotKeyIsNotShed(t *testing.T) {
 		}
 	})
 }
+
+func TestSmallTransactionsHoldNoMemoryWhileTheirBodiesArrive(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.start("b", withBudgets(1<<20))
+		endpoint := c.net.listen(clientPrefix + "slow")
+		line := fmt.Sprintf(`{"key":"k","value":%q}`+"\n", strings.Repeat("v", 6000))
+
+		for _, request := range []string{
+			fmt.Sprintf("Transfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", len(line), line),
+			fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(line), line),
+		} {
+			conn, err := endpoint.dial(c.ctx, "b:1")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			io.WriteString(conn, "POST /db?atomic=true HTTP/1.1\r\nHost: b\r\nContent-Type: application/x-ndjson\r\n"+request[:5000])
+			time.Sleep(time.Second)
+			if used := c.limitUsed("b", "batch_line_bytes"); used != 0 {
+				t.Errorf("%.20s: the transaction holds %d bytes, want none", request, used)
+			}
+
+			io.WriteString(conn, request[5000:])
+			if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || resp.StatusCode != http.StatusOK {
+				t.Errorf("%.20s: got %v and %v, want a success", request, resp, err)
+			}
+		}
+	})
+}
