@@ -19,6 +19,8 @@ func (s *Service) ConnectionUsage() ConnectionUsage { return s.connections() }
 // LimitUsage describes each limit, by its name in the metrics. The limit on watches depends on the cluster's
 // number of partitions.
 func (s *Service) LimitUsage(partitions int) map[string]LimitUsage {
+	lines := s.lines.Usage()
+	lines.Rejected += s.transactionLines.Usage().Rejected
 	readers := s.readers.Usage()
 	if s.results != s.memory {
 		readers.Rejected += s.results.Usage().Rejected
@@ -36,7 +38,7 @@ func (s *Service) LimitUsage(partitions int) map[string]LimitUsage {
 		"transactions":         s.transactions.Usage(),
 		"reading_transactions": readers,
 		"large_value_bytes":    s.memory.Usage(),
-		"batch_line_bytes":     s.lines.Usage(),
+		"batch_line_bytes":     lines,
 		"batch_value_bytes":    s.values.Usage(),
 		"pages":                s.pages.Usage(),
 		"snapshots":            s.largeScans.Usage(),

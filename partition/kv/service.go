@@ -61,6 +61,10 @@ type Service struct {
 	counts     *admission.Budget // counts in progress
 	sizings    *admission.Budget // calls of Sizes in progress
 
+	// transactionLines limits the part of lines that transactions hold. Those that queue at the primary of a hot key
+	// cannot be shed, and must leave room for batches (P14).
+	transactionLines *admission.Budget
+
 	transactions *admission.KeyBudget // transactions in flight
 	readers      *admission.KeyBudget // transactions in flight that contain gets
 
@@ -111,6 +115,7 @@ func New(cfg Config) *Service {
 		addedWatches:   admission.NewQuota(int64(scale.WaitingSockets / 2)),
 		connections:    func() ConnectionUsage { return ConnectionUsage{} },
 	}
+	s.transactionLines = admission.NewBudget(batchBytes - batchBytes/8)
 	s.transactions.ShedsBacklog = true // it holds lines; the backlog of s.readers would also be shed for its slots
 
 	// More cores do not store large values faster, so Limits.LargeBytes does not grow with the readers.

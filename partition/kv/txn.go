@@ -26,8 +26,8 @@ const (
 
 // TransactionMemory is a transaction's share of the budget for lines.
 type TransactionMemory struct {
-	service *Service
-	hold    *admission.Hold
+	service     *Service
+	share, hold *admission.Hold // of Service.transactionLines, and of Service.lines
 }
 
 // ReserveTransaction waits until the node has memory for a transaction with at most the given number of lines. The length
@@ -38,18 +38,31 @@ func (s *Service) ReserveTransaction(ctx context.Context, lines, length int) (m 
 		length = SmallValue
 	}
 	m.service = s
-	if units := s.transactionUnits(lines, length); length > MaxFreeBody && units > 0 {
-		m.hold, err = s.lines.Admit(ctx, units)
+	units := s.transactionUnits(lines, length)
+	if length <= MaxFreeBody || units <= 0 {
+		return m, nil
+	}
+
+	if m.share, err = s.transactionLines.Admit(ctx, units); err != nil {
+		return m, err
+	}
+	if m.hold, err = s.lines.Admit(ctx, units); err != nil {
+		m.share.Release()
 	}
 	return m, err
 }
 
 // Fit gives back the memory that a transaction does not need, once its body has been parsed.
 func (m TransactionMemory) Fit(lines, length int) {
-	m.hold.Shrink(m.service.transactionUnits(lines, length))
+	units := m.service.transactionUnits(lines, length)
+	m.hold.Shrink(units)
+	m.share.Shrink(units)
 }
 
-func (m TransactionMemory) Release() { m.hold.Release() }
+func (m TransactionMemory) Release() {
+	m.hold.Release()
+	m.share.Release()
+}
 
 // transactionUnits returns the charge for a transaction. Beyond SmallValue, its body is charged as a large value.
 func (s *Service) transactionUnits(lines, length int) int {

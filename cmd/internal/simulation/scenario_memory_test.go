@@ -320,3 +320,23 @@ func TestSmallTransactionsHoldNoMemoryWhileTheirBodiesArrive(t *testing.T) {
 		}
 	})
 }
+
+// Transactions that queue at their key's primary cannot be shed.
+func TestRunningTransactionsLeaveLinesToBatches(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		w := c.startSmall(withBudgets(2 << 20))
+		key := c.keyAt("c", "hot")
+		c.net.slow(time.Second / 4)
+		w.add(20, func(i int) int {
+			return w.request("POST", "/db?atomic", []byte(addLine(key, 1)+"\n"+tinyPuts(i, 100)), ndjsonHeaders...)(i)
+		})
+		time.Sleep(200 * time.Millisecond)
+		c.net.slow(0) // the messages in flight are still delayed
+
+		if used := c.limitUsed("b", "batch_line_bytes"); used < 1<<20 || used > 7<<18 {
+			t.Errorf("the transactions hold %d bytes, want most of the budget, and at most seven eighths", used)
+		}
+		w.running.Wait()
+		c.expectEmptyBudgets()
+	})
+}
