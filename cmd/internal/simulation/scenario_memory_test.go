@@ -340,3 +340,54 @@ func TestRunningTransactionsLeaveLinesToBatches(t *testing.T) {
 		c.expectEmptyBudgets()
 	})
 }
+
+// The unread results of earlier groups count as large values, which holders of lines may be waiting for.
+func TestBatchWithUnreadResultsReleasesEarlierValuesAndDoesNotWaitForLines(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startSmall(withBudgets(1 << 20))
+		gets := c.putPages("b", 3)
+		endpoint := c.net.listen(clientPrefix + "slow")
+		endpoint.window = 100 << 10
+		lines, conn := c.openStream(endpoint)
+		conns := []net.Conn{conn}
+		for range 3 {
+			io.WriteString(lines, gets)
+			time.Sleep(10 * time.Millisecond)
+		}
+		if used := c.limitUsed("b", "batch_value_bytes"); used > 3*len(pageValue) {
+			t.Errorf("the batch holds %d bytes of values, want only those of its last group", used)
+		}
+
+		for range 3 { // stalled transactions take their share of the lines
+			conn, err := endpoint.dial(c.ctx, "b:1")
+			if err != nil {
+				t.Fatal(err)
+			}
+			conns = append(conns, conn)
+			io.WriteString(conn, "POST /db?atomic HTTP/1.0\r\nContent-Type: application/x-ndjson\r\nContent-Length: 34000\r\n\r\n")
+		}
+		time.Sleep(10 * time.Millisecond)
+		io.WriteString(lines, strings.ReplaceAll(tinyPuts("late", 250), "text", strings.Repeat("t", 200))) // more than the rest
+		time.Sleep(100 * time.Millisecond)
+		c.send("b", "GET", "/db/tiny/late/0", "")
+
+		for _, conn := range conns {
+			conn.Close()
+		}
+		c.expectEmptyBudgets()
+	})
+}
+
+func TestTransactionKeepsOnlyMemoryForItsParsedLines(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		w := c.startSmall()
+		key, holder := w.lock("c")
+		w.add(1, w.request("POST", "/db?atomic", fmt.Appendf(nil, `{"key":%q,"value":%q}`, key, pageValue), ndjsonHeaders...))
+
+		if used := c.limitUsed("b", "batch_line_bytes"); used == 0 || used > 2*len(pageValue) {
+			t.Errorf("a transaction of one line holds %d bytes, want some, and at most twice its body", used)
+		}
+		holder.finish()
+		w.running.Wait()
+	})
+}
