@@ -199,7 +199,8 @@ func (b *batch) respond(line *batchLine) {
 }
 
 // respondLarge writes the result of a get whose value was too large to be returned with its group. It reads the value
-// separately, and sends it with backpressure.
+// separately, and sends it with backpressure unless the group's memory covers it. Backpressure blocks a client that reads
+// only after it has sent all lines.
 func (b *batch) respondLarge(line *batchLine) {
 	if b.results.buffer().Flush() != nil {
 		return // the value could not be sent
@@ -210,6 +211,10 @@ func (b *batch) respondLarge(line *batchLine) {
 	if err == nil {
 		defer value.Close()
 		err = fillGet(&a, &value.Result)
+	}
+	if err == nil && b.ops.TryCover(&value) {
+		b.writeResult(line, &a, nil)
+		return
 	}
 	b.results.throttle(func() { b.writeResult(line, &a, err) })
 }

@@ -93,6 +93,13 @@ func (c *Charge) WouldRefuse() bool { return c != nil && c.IsEmpty() && c.budget
 // IsRefused reports whether the request has had to leave out values.
 func (c *Charge) IsRefused() bool { return !c.Take(0) }
 
+// Kept returns the bytes that Take has granted, including the free ones.
+func (c *Charge) Kept() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.kept
+}
+
 // IsEmpty reports whether the request holds nothing of the Budget.
 func (c *Charge) IsEmpty() bool {
 	if c == nil {

@@ -36,6 +36,7 @@ type Batch struct {
 	lines  *admission.Hold      // for the parsed lines; nil if they are small
 	group  []*partition.Request // the requests of the last group, until EndGroup
 	values *admission.Charge    // for the values that group has read
+	spare  int                  // bytes of values that are charged, although their primaries left them out
 
 	// uncertainKeys contains the keys for which a write had an unknown outcome. That write could still be applied after
 	// a later write, so later operations on these keys are skipped.
@@ -123,6 +124,7 @@ func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 		return err
 	}
 	b.started = true
+	b.spare = b.values.Kept() - admission.ValueBytes(requests)
 
 	for _, req := range requests {
 		if req.Err != nil && !req.Read {

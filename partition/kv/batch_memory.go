@@ -137,6 +137,17 @@ func (b *Batch) releaseValues() {
 		b.opts.AwaitSent()
 	}
 	b.values.Release()
+	b.spare = 0
+}
+
+// TryCover reports whether the group's memory covers a value from ReadLarge until its result has been sent. It does for
+// values that were left out only because their primary was short of memory.
+func (b *Batch) TryCover(v *Value) bool {
+	if len(v.Record.Value) > b.spare {
+		return false
+	}
+	b.spare -= len(v.Record.Value)
+	return true
 }
 
 // reserveOneByOne makes sure that a batch holds some memory before it reads a small value that was left out. It usually

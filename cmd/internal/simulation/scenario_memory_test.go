@@ -391,3 +391,28 @@ func TestTransactionKeepsOnlyMemoryForItsParsedLines(t *testing.T) {
 		w.running.Wait()
 	})
 }
+
+// Most clients read only after they have sent all lines, so a batch that blocked on them would lose its writes' outcomes.
+func TestBatchDoesNotBlockOnClientForValuesThatPrimaryLeftOut(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.start("b", func(cfg *Config) { cfg.Replicas = 1 })
+		c.start("c", withBudgets(128<<10))
+		c.join("c", "b")
+		time.Sleep(10 * time.Second) // partitions move
+		lines := c.putPages("c", 8) + addLine(c.keyAt("c", "count"), 1) + "\n" + tinyPuts("later", 5000)
+
+		endpoint := c.net.listen(clientPrefix + "half-duplex")
+		endpoint.window = 16 << 10
+		conn, err := endpoint.dial(c.ctx, "b:1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		_, err = fmt.Fprintf(conn, "POST /db HTTP/1.0\r\nContent-Type: application/x-ndjson\r\nContent-Length: %d\r\n\r\n%s", len(lines), lines)
+		results, _ := io.ReadAll(conn)
+
+		if got, want := strings.Count(string(results), `{"status":200`), strings.Count(lines, "\n"); err != nil || got != want {
+			t.Errorf("got %v and %d successes, want %d", err, got, want)
+		}
+	})
+}
