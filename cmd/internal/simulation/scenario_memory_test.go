@@ -364,12 +364,14 @@ func TestBatchWithUnreadResultsReleasesEarlierValuesAndDoesNotWaitForLines(t *te
 				t.Fatal(err)
 			}
 			conns = append(conns, conn)
-			io.WriteString(conn, "POST /db?atomic HTTP/1.0\r\nContent-Type: application/x-ndjson\r\nContent-Length: 34000\r\n\r\n")
+			io.WriteString(conn, "POST /db?atomic HTTP/1.0\r\nContent-Type: application/x-ndjson\r\nContent-Length: 38000\r\n\r\n")
 		}
 		time.Sleep(10 * time.Millisecond)
 		io.WriteString(lines, strings.ReplaceAll(tinyPuts("late", 250), "text", strings.Repeat("t", 200))) // more than the rest
 		time.Sleep(100 * time.Millisecond)
-		c.send("b", "GET", "/db/tiny/late/0", "")
+		if resp, err := c.client("b").Do("GET", "/db/tiny/late/249", nil); err != nil || len(resp.Body) == 0 || resp.Status != http.StatusOK {
+			t.Errorf("got %v and the status %d without a value, want the batch's last write", err, resp.Status)
+		}
 
 		for _, conn := range conns {
 			conn.Close()
