@@ -199,8 +199,7 @@ func (b *batch) respond(line *batchLine) {
 }
 
 // respondLarge writes the result of a get whose value was too large to be returned with its group. It reads the value
-// separately, and sends it with backpressure unless the group's memory covers it. Backpressure blocks a client that reads
-// only after it has sent all lines.
+// separately, and sends it with backpressure unless mayBuffer allows otherwise.
 func (b *batch) respondLarge(line *batchLine) {
 	if b.results.buffer().Flush() != nil {
 		return // the value could not be sent
@@ -212,11 +211,21 @@ func (b *batch) respondLarge(line *batchLine) {
 		defer value.Close()
 		err = fillGet(&a, &value.Result)
 	}
-	if err == nil && b.ops.TryCover(&value) {
+	if err == nil && b.mayBuffer(&value) {
 		b.writeResult(line, &a, nil)
 		return
 	}
 	b.results.throttle(func() { b.writeResult(line, &a, err) })
+}
+
+// mayBuffer reports whether a value that was read separately can wait for the client like any other result. Backpressure
+// blocks a client that reads only after it has sent all lines, so a shortage of memory alone must not lead to it.
+func (b *batch) mayBuffer(value *kv.Value) bool {
+	if b.ops.TryCover(value) {
+		return true
+	}
+	isSmall := len(value.Record.Value) <= kv.SmallValue
+	return isSmall && b.ops.LackedMemory() && !b.lines.exhausted() && b.results.reserve(b.ctx) == nil
 }
 
 // writeResult writes the result line for one operation, including err if it is not nil.

@@ -150,6 +150,9 @@ func (b *Batch) TryCover(v *Value) bool {
 	return true
 }
 
+// LackedMemory reports whether this node has left out values of the last group, because they did not fit its budget.
+func (b *Batch) LackedMemory() bool { return b.values.IsRefused() }
+
 // reserveOneByOne makes sure that a batch holds some memory before it reads a small value that was left out. It usually
 // does, for the group's other values. As in executeGroup, a group with writes does not wait.
 func (b *Batch) reserveOneByOne() error {

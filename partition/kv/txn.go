@@ -48,6 +48,7 @@ func (s *Service) ReserveTransaction(ctx context.Context, lines, length int) (m 
 	}
 	if m.hold, err = s.lines.Admit(ctx, units); err != nil {
 		m.share.Release()
+		m.share = nil
 	}
 	return m, err
 }

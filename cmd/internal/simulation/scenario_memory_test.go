@@ -396,9 +396,17 @@ func TestTransactionKeepsOnlyMemoryForItsParsedLines(t *testing.T) {
 
 // Most clients read only after they have sent all lines, so a batch that blocked on them would lose its writes' outcomes.
 func TestBatchDoesNotBlockOnClientForValuesThatPrimaryLeftOut(t *testing.T) {
+	expectHalfDuplexBatchToSucceed(t, 0, 128<<10)
+}
+
+func TestBatchDoesNotBlockOnClientForValuesThatItsOwnNodeLeftOut(t *testing.T) {
+	expectHalfDuplexBatchToSucceed(t, 256<<10, 0)
+}
+
+func expectHalfDuplexBatchToSucceed(t *testing.T, ownBudgets, primaryBudgets int) {
 	runSim(t, func(c *cluster) {
-		c.start("b", func(cfg *Config) { cfg.Replicas = 1 })
-		c.start("c", withBudgets(128<<10))
+		c.start("b", withBudgets(ownBudgets), func(cfg *Config) { cfg.Replicas = 1 })
+		c.start("c", withBudgets(primaryBudgets))
 		c.join("c", "b")
 		time.Sleep(10 * time.Second) // partitions move
 		lines := c.putPages("c", 8) + addLine(c.keyAt("c", "count"), 1) + "\n" + tinyPuts("later", 5000)
