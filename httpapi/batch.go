@@ -198,8 +198,8 @@ func (b *batch) respond(line *batchLine) {
 	b.writeResult(line, &a, err)
 }
 
-// respondLarge writes the result of a get whose value was too large to be returned with its group. It reads the value
-// separately, and sends it with backpressure unless mayBuffer allows otherwise.
+// respondLarge writes the result of a get whose value was left out of its group, because it was too large or memory was
+// short. It reads the value separately, and sends it with backpressure unless mayBuffer allows otherwise.
 func (b *batch) respondLarge(line *batchLine) {
 	if b.results.buffer().Flush() != nil {
 		return // the value could not be sent
@@ -221,11 +221,7 @@ func (b *batch) respondLarge(line *batchLine) {
 // mayBuffer reports whether a value that was read separately can wait for the client like any other result. Backpressure
 // blocks a client that reads only after it has sent all lines, so a shortage of memory alone must not lead to it.
 func (b *batch) mayBuffer(value *kv.Value) bool {
-	if b.ops.TryCover(value) {
-		return true
-	}
-	isSmall := len(value.Record.Value) <= kv.SmallValue
-	return isSmall && b.ops.LackedMemory() && !b.lines.exhausted() && b.results.reserve(b.ctx) == nil
+	return b.ops.TryCover(value) || (!b.lines.exhausted() && b.ops.TryBuffer(b.ctx, value))
 }
 
 // writeResult writes the result line for one operation, including err if it is not nil.

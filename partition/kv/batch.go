@@ -33,10 +33,11 @@ type Batch struct {
 	opts    BatchOptions
 	started bool // a group has been executed
 
-	lines  *admission.Hold      // for the parsed lines; nil if they are small
-	group  []*partition.Request // the requests of the last group, until EndGroup
-	values *admission.Charge    // for the values that group has read
-	spare  int                  // bytes of values that are charged, although their primaries left them out
+	lines    *admission.Hold      // for the parsed lines; nil if they are small
+	group    []*partition.Request // the requests of the last group, until EndGroup
+	values   *admission.Charge    // for the values that group has read
+	spare    int                  // bytes of values that are charged, although their primaries left them out
+	buffered Reservation          // see TryBuffer
 
 	// uncertainKeys contains the keys for which a write had an unknown outcome. That write could still be applied after
 	// a later write, so later operations on these keys are skipped.
@@ -65,7 +66,7 @@ type BatchOp struct {
 
 // NewBatch starts a batch. Permissions are checked for each operation.
 func (s *Service) NewBatch(c Caller, opts BatchOptions) *Batch {
-	return &Batch{service: s, caller: c, opts: opts, uncertainKeys: make(map[string]bool)}
+	return &Batch{service: s, caller: c, opts: opts, buffered: s.NewReservation(), uncertainKeys: make(map[string]bool)}
 }
 
 // Err returns why the batch cannot continue, or nil if it can.
@@ -83,7 +84,8 @@ func (b *Batch) Err() error {
 // Otherwise each operation has a result or an Err, and the caller must close each Result. In either case, the caller
 // must then call EndGroup.
 //
-// A read omits a large value and sets Result.Record.LeftOut. Use ReadLarge to fetch that value.
+// A read omits a value that is large, or for which there is no memory, and sets Result.Record.LeftOut. Use ReadLarge to
+// fetch that value.
 func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
 	if err := b.Err(); err != nil {
 		return err

@@ -57,9 +57,12 @@ func (s *Service) lineUnits(bytes int) int { return min(bytes-freeLineBytes, s.b
 // EndGroup forgets the last group. It returns a function that releases the memory for the group's values, which the
 // caller must call once their results have been sent, or are charged to a Reservation.
 func (b *Batch) EndGroup() (release func()) {
-	values := b.values
-	b.values, b.group = nil, nil
-	return values.Release
+	values, buffered := b.values, b.buffered
+	b.values, b.buffered, b.group = nil, b.service.NewReservation(), nil
+	return func() {
+		values.Release()
+		buffered.Release()
+	}
 }
 
 // executeGroup executes b.group. If it returns an error, no write was executed.
@@ -150,8 +153,12 @@ func (b *Batch) TryCover(v *Value) bool {
 	return true
 }
 
-// LackedMemory reports whether this node has left out values of the last group, because they did not fit its budget.
-func (b *Batch) LackedMemory() bool { return b.values.IsRefused() }
+// TryBuffer charges a small value from ReadLarge as a large value until its result has been sent, if this node's budget had
+// no room for the group's values. It does not wait.
+func (b *Batch) TryBuffer(ctx context.Context, v *Value) bool {
+	size := len(v.Record.Value)
+	return size <= SmallValue && b.values.IsRefused() && b.buffered.tryGrow(ctx, size)
+}
 
 // reserveOneByOne makes sure that a batch holds some memory before it reads a small value that was left out. It usually
 // does, for the group's other values. As in executeGroup, a group with writes does not wait.

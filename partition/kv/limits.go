@@ -34,7 +34,8 @@ import (
 //
 // A batch can hold several budgets at once. So that its waits cannot form a cycle, it waits for them only in this order:
 // batch lines, large values, batch values, requests. It never waits for one while it holds a later one, except that
-// waiting batches may keep half of the batch values; no batch waits for more than the other half.
+// waiting batches may keep half of the batch values; no batch waits for more than the other half. Unsent results also
+// keep their memory, but they wait only for their client, which is shed if it stalls.
 
 // Limits bounds the resources that a node's clients can use. A zero field selects the default. Users choose ValueBytes,
 // and the node derives the other limits from the resources available to its process.
