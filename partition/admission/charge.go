@@ -13,7 +13,7 @@ import (
 // Await, and reads them again.
 //
 // A Charge is also the request's context, which is how it passes through kv.Table. It is safe for concurrent use. A nil
-// Charge grants everything, and holds nothing.
+// Charge grants everything and holds nothing, but has no Refuse, Kept, Await or Trim.
 type Charge struct {
 	context.Context
 	budget *Budget
@@ -28,8 +28,8 @@ type Charge struct {
 
 type chargeKey struct{}
 
-// maxFreeShare divides a Budget's capacity to give the most bytes that a Charge gets for free. It matters only for the
-// tiny budgets of simulations.
+// maxFreeShare divides a Budget's capacity to give the most bytes that a Charge gets for free. It matters only for
+// small budgets, such as a peer's share on a small node.
 const maxFreeShare = 64
 
 // NewCharge returns an empty Charge, whose first free bytes do not count towards budget.

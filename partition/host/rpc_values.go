@@ -120,11 +120,11 @@ func (h *Host) tryWithin(
 	return true, h.Execute(caller, req)
 }
 
-// chargeRead charges a Read before it loads its value, because thousands of them can run at once. It reserves the largest
-// possible size, but only from the first half of the share, which blocked requests may keep (P14). Beyond that it looks
-// up the real size, and reports whether the value is small enough to need no memory.
+// chargeRead reports whether a Read may run now. Thousands can run at once, so each is charged before it loads its value.
+// Within the first half of the share, which blocked requests may keep (P14), it reserves the largest possible size.
+// Otherwise it looks up the real size, and only a Read that needs no memory may run now.
 func (h *Host) chargeRead(routes *router.Routes, req *rpc.Read, share *replyShare, charge *admission.Charge) bool {
-	if !share.replies.IsScarce() && charge.Take(req.MaxBytes) {
+	if charge.Take(req.MaxBytes) && !share.replies.IsScarce() {
 		return true
 	}
 

@@ -310,7 +310,7 @@ func TestReadsAreChargedBeforeTheyLoadTheirValues(t *testing.T) {
 		}
 
 		usage := r.primary.ReplyUsage()
-		if usage.Used < usage.Size/2 || usage.Used > usage.Size/2+rpc.MaxBatchedValue {
+		if usage.Used < usage.Size/2-rpc.MaxBatchedValue || usage.Used > usage.Size/2 {
 			t.Errorf("got %+v, want half of the share reserved", usage)
 		}
 		close(paused)

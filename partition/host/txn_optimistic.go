@@ -59,7 +59,9 @@ func (ex *executor) readOptimisticRecords(routes *router.Routes, looks []*txn.Lo
 
 		if memory.IsRefused() {
 			if l.Get {
-				memory.Refuse(ex.valueSize(routes, l.Key))
+				size := min(ex.valueSize(routes, l.Key), budget)
+				budget -= size
+				memory.Refuse(size)
 			}
 			continue
 		}
