@@ -9,17 +9,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestBytesMovedExcludesKernelSendQueue(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0") // it accepts nothing, so nothing is read
+// dialUnread returns a connection whose other side reads nothing.
+func dialUnread(t *testing.T) net.Conn {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer ln.Close()
+	t.Cleanup(func() { ln.Close() })
 	nc, err := net.Dial("tcp", ln.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer nc.Close()
+	t.Cleanup(func() { nc.Close() })
+	return nc
+}
+
+func TestBytesMovedExcludesKernelSendQueue(t *testing.T) {
+	nc := dialUnread(t)
 	c := &clientConn{Conn: nc}
 
 	piece := make([]byte, 64<<10)
@@ -35,16 +41,7 @@ func TestBytesMovedExcludesKernelSendQueue(t *testing.T) {
 }
 
 func TestLimitUnsentCapsKernelQueueUntilItEnds(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0") // it accepts nothing, so nothing is read
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	nc, err := net.Dial("tcp", ln.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer nc.Close()
+	nc := dialUnread(t)
 	fill := func() (queued int) {
 		control(nc, func(fd int) {
 			for err := error(nil); err == nil; {
