@@ -170,6 +170,8 @@ func TestExpiredCertificateFailsCallsAtOnceButLocksAndWatchesAwaitRenewal(t *tes
 	ca := harness.NewCA(t)
 	n := startMTLSNode(t, ca, certificateLanguages)
 	dead := harness.DeadAddress(t)
+	// The lock must outlast the certificate, the calls that fail after it, and the checkInterval after the late renewal.
+	const lockTTL = 24 * time.Second
 
 	withCertificateEach(t, ca, certificateLanguages, func(t *testing.T, d *driver) {
 		key := func(name string) string { return d.language + "/" + name }
@@ -179,7 +181,7 @@ func TestExpiredCertificateFailsCallsAtOnceButLocksAndWatchesAwaitRenewal(t *tes
 		skipCheckInterval(t, d)
 
 		running := target{Nodes: []string{n.Address()}, Timeout: 600}
-		lock := d.start(t, running, "lock", args{"key": key("lock"), "ttl": 15})
+		lock := d.start(t, running, "lock", args{"key": key("lock"), "ttl": lockTTL.Seconds()})
 		if token, end := lock.next(t); token == "" {
 			t.Fatalf("lock: %s", end)
 		}
@@ -191,7 +193,6 @@ func TestExpiredCertificateFailsCallsAtOnceButLocksAndWatchesAwaitRenewal(t *tes
 		time.Sleep(time.Until(expiry) + time.Millisecond)
 		must(t, n.Put(key("watched"), "v"))
 		must(t, n.Delete(key("taken")))
-		time.Sleep(time.Until(held.Add(6 * time.Second))) // the lock's first renewal fails
 
 		several := []string{n.Address(), dead}
 		for _, dst := range []target{running, {Nodes: running.Nodes, Timeout: 601}, {Nodes: several, Timeout: 600}} {
@@ -221,12 +222,13 @@ func TestExpiredCertificateFailsCallsAtOnceButLocksAndWatchesAwaitRenewal(t *tes
 			}
 		}
 
+		time.Sleep(time.Until(held.Add(lockTTL/3 + time.Second))) // the lock's first renewal fails
 		ca.Issue(d.language, time.Hour)
 		watch.await(t, fmt.Sprintf(`{%q:"v"}`, key("watched")))
 		if token, end := waiter.next(t); token == "" {
 			t.Errorf("the wait for a lock has ended with %s", end)
 		}
-		time.Sleep(time.Until(held.Add(15 * time.Second)))
+		time.Sleep(time.Until(held.Add(lockTTL)))
 		d.expect(t, running, "held", args{"id": lock.id}, "true")
 	})
 }
