@@ -92,6 +92,7 @@ func (c *cluster) openStream(from *endpoint) (lines io.Writer, conn net.Conn) {
 	return httputil.NewChunkedWriter(conn), conn
 }
 
+//test:race
 func TestBatchesKeepOrderAndWriteOnceWhileValuesAreDropped(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startSmall(withBudgets(256 << 10))

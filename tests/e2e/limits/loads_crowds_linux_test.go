@@ -22,6 +22,7 @@ type crowd struct {
 	name    string
 	size    int
 	prepare func(*stage) call // stores the values that the calls need
+	fills   string            // for clients that only wait, the limit towards which each counts
 
 	isSlow    bool // the clients read slowBytesPerSecond, so the node may disconnect them
 	isShared  bool // the clients share the connections of a Go client
@@ -310,8 +311,8 @@ func goPuts(size, valueBytes int) crowd {
 }
 
 // stalled returns a crowd whose clients each send one request, and do not read the body of its response.
-func stalled(name string, size int, start, headers string) crowd {
-	return crowd{name: name, size: size, isPassive: true, prepare: func(*stage) call {
+func stalled(limit string, size int, start, headers string) crowd {
+	return crowd{name: limit, fills: limit, size: size, isPassive: true, prepare: func(*stage) call {
 		return func(c *caller) error {
 			return c.do(start, headers, "", func(io.Reader) error {
 				<-c.ctx.Done()
@@ -326,7 +327,7 @@ func watches(size int) crowd {
 }
 
 func longPolls(size int) crowd {
-	return stalled("long polls", size, "GET /db/none", "Prefer: wait=600\r\n")
+	return stalled("long_polls", size, "GET /db/none", "Prefer: wait=600\r\n")
 }
 
 func listings(size int) crowd {

@@ -78,7 +78,8 @@ var loads = []load{
 		crowds: []crowd{getBatches(2000, 20, pageBytes), idleAfterPut(1000, tinyBytes), watches(500), puts(8, 16_000_000)},
 	},
 
-	{name: "every limit at 256 MiB", limitMiB: 256, allowedPercent: 150, crowds: everyLimit(1)},
+	// The guarantee does not cover these. They must fit the room that docs/operations/sizing.md advises.
+	{name: "every limit at 256 MiB", limitMiB: 256, allowedPercent: 200, crowds: everyLimit(1)},
 	{name: "every limit at 1 GiB", limitMiB: 1024, allowedPercent: 150, crowds: everyLimit(4)},
 }
 

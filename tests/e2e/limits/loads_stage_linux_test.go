@@ -197,7 +197,8 @@ var errRejected = errors.New("503")
 // wrongAnswer is the result of a call whose response was complete, but not the expected one.
 type wrongAnswer struct{ error }
 
-// startCrowds connects all clients, and then starts them at once. Each repeats its call until stop, which waits for them and logs their tallies.
+// startCrowds connects all clients, and then starts them at once. Crowds that fill a limit start earlier.
+// Each client repeats its call until stop, which waits for them and logs their tallies.
 func (s *stage) startCrowds(crowds []crowd) (stop func()) {
 	calls := make([]call, len(crowds))
 	for i, c := range crowds {
@@ -205,10 +206,12 @@ func (s *stage) startCrowds(crowds []crowd) (stop func()) {
 		s.tallies = append(s.tallies, &tally{crowd: c})
 	}
 
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(s.t.Context())
 	var running, connecting sync.WaitGroup
 	for _, c := range crowds {
-		connecting.Add(c.size)
+		if c.fills == "" {
+			connecting.Add(c.size)
+		}
 	}
 	for i, tally := range s.tallies {
 		var failure sync.Once
@@ -216,11 +219,13 @@ func (s *stage) startCrowds(crowds []crowd) (stop func()) {
 			c := &caller{stage: s, ctx: ctx, id: id, node: s.called[id%len(s.called)], isSlow: tally.isSlow}
 			running.Go(func() {
 				defer c.disconnect()
-				if !tally.isShared && !tally.mayFail {
-					_ = c.connect() // the first call tries again, and reports any error
+				if tally.fills == "" {
+					if !tally.isShared {
+						_ = c.connect() // the first call tries again, and reports any error
+					}
+					connecting.Done()
+					connecting.Wait()
 				}
-				connecting.Done()
-				connecting.Wait()
 				for ctx.Err() == nil {
 					if err := s.count(ctx, tally, calls[i](c)); err != nil {
 						failure.Do(func() { s.t.Errorf("%s: %v", tally.name, err) })
@@ -228,6 +233,9 @@ func (s *stage) startCrowds(crowds []crowd) (stop func()) {
 					}
 				}
 			})
+		}
+		if tally.fills != "" {
+			s.awaitNearlyAll(tally.crowd)
 		}
 	}
 
@@ -244,6 +252,17 @@ func (s *stage) startCrowds(crowds []crowd) (stop func()) {
 	s.t.Cleanup(stop)
 	connecting.Wait()
 	return stop
+}
+
+// awaitNearlyAll waits until the target counts nine tenths of a crowd towards the limit that it fills.
+func (s *stage) awaitNearlyAll(c crowd) {
+	harness.Await(s.t, 2*time.Minute, c.name+" are waiting", func() error {
+		used, err := s.target.Metric(fmt.Sprintf("dht_limit_used{limit=%q}", c.fills))
+		if err == nil && int(used) < c.size*9/10 {
+			err = fmt.Errorf("only %.0f of %d are", used, c.size)
+		}
+		return err
+	})
 }
 
 // count records the result of a call, and pauses after a rejection. It returns the errors that the load does not allow.
