@@ -51,6 +51,12 @@ func withPages(t *testing.T, test func(*testing.T, *replyTest)) {
 	})
 }
 
+// pass lets time pass, and returns when the calls have replied or are blocked.
+func pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
 func pageKey(i int) []byte { return fmt.Append(nil, "page", i) }
 func page(i int) []byte    { return bytes.Repeat([]byte{byte(i + 1)}, pageBytes) }
 
@@ -96,8 +102,7 @@ func (r *replyTest) fillShare(from id) (drain func()) {
 		for _, reply := range replies {
 			reply.sent()
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		pass(time.Second)
 	}
 }
 
@@ -133,7 +138,7 @@ func TestRepliesWaitUntilEarlierOnesHaveBeenSent(t *testing.T) {
 				call, lastValue := newCall(r)
 
 				reply := r.serve(2, call)
-				time.Sleep(time.Second)
+				pass(time.Second)
 				if usage := r.primary.ReplyUsage(); reply.isDone || usage.Used > usage.Size {
 					t.Fatalf("the call has not waited: %v, and the usage is %+v", reply.err, usage)
 				}
@@ -177,7 +182,7 @@ func TestBatchReportsItsWriteAtOnceAndOnceIfItsValuesDoNotFit(t *testing.T) {
 		batch := readPages(add)
 
 		reply := r.serve(2, batch)
-		time.Sleep(time.Second)
+		pass(time.Second)
 
 		if !reply.isDone || reply.err != nil || add.Err != nil || add.Outcome.Sum != 1 {
 			t.Errorf("got %+v, %v and the sum %d, want the sum 1", reply, add.Err, add.Outcome.Sum)
@@ -223,6 +228,7 @@ func TestOnlyFewRequestsWaitForReplyMemory(t *testing.T) {
 	})
 }
 
+//test:race
 func TestBlockedBatchesKeepAtMostHalfOfTheShare(t *testing.T) {
 	withPages(t, func(t *testing.T, r *replyTest) {
 		written := r.writeWhileIsolated(t.Context()) // reads of k wait for this write
@@ -231,14 +237,14 @@ func TestBlockedBatchesKeepAtMostHalfOfTheShare(t *testing.T) {
 			replies = append(replies, r.serve(2, readPages(&partition.Request{Read: true, Op: partition.Op{Key: []byte("k")}})))
 		}
 
-		time.Sleep(2 * blockedAfter)
+		pass(2 * blockedAfter)
 		if usage := r.primary.ReplyUsage(); usage.Used == 0 || usage.Used > usage.Size/2 || replies[0].isDone {
 			t.Errorf("got %+v, want blocked batches with up to half of the share", usage)
 		}
 
 		r.isolate(1, false)
 		<-written
-		time.Sleep(10 * time.Second)
+		pass(10 * time.Second)
 		for _, reply := range replies {
 			if !reply.isDone {
 				t.Error("a batch has outlasted the write")
