@@ -39,6 +39,6 @@ const (
 	NoSpace              = "no_space"               // the write fails until space is freed
 	NodesMissing         = "nodes_missing"          // the request fails until missing nodes are restarted or forgotten
 	LeftCluster          = "left_cluster"           // the node has left its cluster, so it is not ready and may reject key requests
-	LeaveStalled         = "leave_stalled"          // the node is not ready, and low disk space or corruption is blocking its leave
+	LeaveStalled         = "leave_stalled"          // the node is not ready, and a down node, low disk space or corruption is blocking its leave
 	OutcomeUnknown       = "outcome_unknown"        // the request may have taken effect
 )

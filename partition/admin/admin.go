@@ -29,8 +29,8 @@ var (
 	ErrLeft = errors.New("this node has left its cluster")
 	// ErrRetired accompanies ErrLeft if the node serves no keys at all.
 	ErrRetired = errors.New("it refuses all requests for keys")
-	// ErrLeaveStalled means that the node cannot finish leaving, because the other nodes lack space or a partition's
-	// only replica is corrupt.
+	// ErrLeaveStalled means that the node cannot finish leaving, because a node that must take its replicas is down,
+	// the other nodes lack space, or a partition's only replica is corrupt.
 	ErrLeaveStalled = errors.New("the leave cannot finish")
 )
 

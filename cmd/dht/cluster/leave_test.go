@@ -24,6 +24,23 @@ func TestLeaveReportsStallOnce(t *testing.T) {
 	expectStallOnce(t, "leave")
 }
 
+// A leave that has waited for a node may then lack space, and the operator has to learn that.
+func TestLeaveReportsChangedStallReasonOnceAMinute(t *testing.T) {
+	first := stallMessage{"it waits for peer2", time.Now()}
+	if !first.isNewAfter(stallMessage{}) {
+		t.Error("the first reason is not printed")
+	}
+	for next, want := range map[stallMessage]bool{
+		{first.reason, first.at.Add(time.Hour)}:                   false,
+		{"the other nodes lack 9 MiB", first.at.Add(time.Second)}: false,
+		{"the other nodes lack 9 MiB", first.at.Add(time.Minute)}: true,
+	} {
+		if got := next.isNewAfter(first); got != want {
+			t.Errorf("%q after %v: printed is %t, want %t", next.reason, next.at.Sub(first.at), got, want)
+		}
+	}
+}
+
 // expectStallOnce runs a command at a node whose leave stalls, and is then cancelled.
 func expectStallOnce(t *testing.T, args ...string) {
 	const stall = "the others are full: cancel the leave: dht leave --cancel peer1"
