@@ -195,8 +195,8 @@ func (d *Disk) Err() error {
 	}
 	remedy := fmt.Sprintf("free some space, or restart the node with a --disk-reserve below %d MiB", s.Reserve>>20)
 	if d.store.InMemory() {
-		remedy = "delete keys, or start the node with a higher memory limit (GOMEMLIMIT or the container's limit), " +
-			"half of which is available for data"
+		remedy = "delete keys, or add a node, which can use half of its memory limit (GOMEMLIMIT or the container's limit) for data; " +
+			"a restart would erase this node's replicas"
 	}
 	return fmt.Errorf("%w: this node accepts no new values until %d MiB are free in %s (%d MiB are free now); %s",
 		partition.ErrUnavailable, (resumeThreshold(s)+1<<20-1)>>20, d.location, s.Free>>20, remedy)

@@ -13,12 +13,17 @@ func (s *evaluation) noteEvictions() {
 			continue
 		}
 
+		how := "restart it with"
+		if isInMemory(node) {
+			how = "add a node with"
+		}
+
 		remedy := "this node's limit cannot be raised, so use fewer connections"
 		switch node.Evicting.RaisedBy {
 		case status.MoreFiles:
-			remedy = "restart it with a higher open file limit (ulimit -n), or use fewer connections"
+			remedy = how + " a higher open file limit (ulimit -n), or use fewer connections"
 		case status.MoreMemory:
-			remedy = "restart it with more memory (every 2 GiB allow 4096, or every 3 GiB without a data directory), or use fewer connections"
+			remedy = how + " more memory (every 2 GiB allow 4096, or every 3 GiB without a data directory), or use fewer connections"
 		}
 		s.Notes = append(s.Notes, fmt.Sprintf("%s keeps closing connections that clients still use, because it has reached its limit of %d; %s",
 			node.Name, node.Evicting.Limit, remedy))

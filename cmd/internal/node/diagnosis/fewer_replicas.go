@@ -42,6 +42,9 @@ func (s *evaluation) offerFewerReplicas(m *partition.Map, spaces map[partition.N
 	}
 
 	first := "add a node or space"
+	if slices.ContainsFunc(s.Nodes, isInMemory) {
+		first = "add a node"
+	}
 	if len(lost) > 0 {
 		first = "bring " + formatNames(lost) + " back, or " + first
 	} else if s.NoRoom == 0 { // not even a forgotten node's replicas are missing

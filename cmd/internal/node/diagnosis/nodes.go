@@ -96,3 +96,9 @@ func RenderMap(v health.View) *partition.Map {
 func formatNames(nodes []status.NodeStatus) string {
 	return english.List(nodes, func(n status.NodeStatus) string { return n.Name })
 }
+
+// isInMemory reports whether a restart would erase the node's replicas and its Raft state. That can lose data or the
+// quorum, so the status never advises restarting such a node to change a setting.
+func isInMemory(n status.NodeStatus) bool {
+	return n.NodeReport != nil && n.Storage == status.InMemory
+}
