@@ -27,6 +27,7 @@ type invariants struct {
 	acknowledged    map[string]int // highest acknowledged value of each counter
 	latest          *partition.Map
 	lone            []loneReplica
+	copies          copyCheck
 	mayNeedSnapshot map[partition.ID]bool              // partitions that may legitimately need a snapshot
 	changed         func(before, after *partition.Map) // set by onChange; may be nil
 }
@@ -86,6 +87,8 @@ func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
 		}
 	}
 
+	v.copies.see(v.latest, m, v.timeline.now())
+
 	if v.changed != nil {
 		v.changed(v.latest, m)
 	}
@@ -107,6 +110,13 @@ func (v *invariants) noteLoneLocked(before, after partition.Row) {
 		}
 	}
 	v.lone = append(v.lone, lone)
+}
+
+// latestMap returns the newest partition map that any node has applied.
+func (v *invariants) latestMap() *partition.Map {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.latest
 }
 
 // isMember reports whether a node appears in both the latest partition map and its own map.

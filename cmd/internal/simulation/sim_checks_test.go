@@ -56,9 +56,12 @@ func (r worldRun) recoveryTimeout(s span) time.Duration {
 // isTolerable reports whether the other nodes must keep serving during an outage. They must if the outage affects only
 // one node, and the cluster has had time to recover from outages of other nodes.
 func (r worldRun) isTolerable(outage *incident) bool {
-	// By design, a partition with two replicas in two zones needs both replicas while their nodes are up. See
-	// failure_domains.go in package replica.
-	if outage.staysUp && r.world.replicas == 2 && r.world.zones {
+	if outage.staysUp && r.world.mayNeedEveryReplica() {
+		return false
+	}
+
+	// Until a cluster has three voters, and the new nodes have their replicas, it needs every one of its first nodes.
+	if len(r.timeline.during(outage.span, func(i *incident) bool { return i.what == whatGrowing })) > 0 {
 		return false
 	}
 
@@ -116,7 +119,7 @@ func (r worldRun) shouldBeBypassed(slow *incident) bool {
 	for _, other := range r.timeline.during(slow.span, func(i *incident) bool { return i.effect == slowsDisk && i != slow }) {
 		next = max(next, other.delay)
 	}
-	return slow.effect == slowsDisk && r.world.replicas != 2 && slow.delay >= max(100*time.Millisecond, 6*next)
+	return slow.effect == slowsDisk && r.world.replicas != 2 && !r.world.mayNeedEveryReplica() && slow.delay >= max(100*time.Millisecond, 6*next)
 }
 
 // checkExits checks that a node with a hung disk exits if its peers' disks work, and stays up if most disks hang.

@@ -48,6 +48,10 @@ const (
 
 // run starts a round of joins and leaves at random intervals, for about the given duration.
 func (h *churn) run(length time.Duration) {
+	if h.f.world.founders < minMembers {
+		h.w.spawn(h.recordGrowth)
+	}
+
 	start := time.Now()
 	turns := h.f.world.random("turns")
 	nextPause := between(turns, 0, pauseLength/2)
@@ -68,6 +72,17 @@ func (h *churn) run(length time.Duration) {
 		}
 	}
 	note(h.c.t, "%v", h)
+}
+
+// recordGrowth records on the timeline how long the cluster is too small to survive the loss of a node.
+func (h *churn) recordGrowth() {
+	defer h.f.timeline.begin(incident{what: whatGrowing, effect: harmless})()
+	hasGrown := func(n *Node) bool {
+		m := n.Ring()
+		return m != nil && m.Settled() && len(n.Membership().Raft.Status().Voters) >= minMembers
+	}
+	for h.w.sleep(workInterval) && !slices.ContainsFunc(h.w.runningMembers(), hasGrown) {
+	}
 }
 
 // turn runs up to three concurrent joins and leaves. Sometimes it then kills an in-memory node, or starts a clone of a
@@ -248,7 +263,7 @@ func (h *churn) copyMember() {
 	h.c.awaitDone(h.names)
 	members := shuffled(h.r, h.c.members(h.w.main))
 	i := slices.IndexFunc(members, func(name string) bool { return slices.Contains(h.f.machines.names, name) })
-	if i < 0 {
+	if i < 0 || len(members) < minMembers {
 		return
 	}
 	original := h.c.node(members[i])
@@ -272,6 +287,9 @@ func (h *churn) pauseMember() bool {
 	defer over()
 	h.c.awaitDone(h.names)
 	members := shuffled(h.r, h.c.members(h.w.main))
+	if len(members) < minMembers {
+		return false
+	}
 	victim, other := members[0], members[1]
 	h.c.awaitReady(h.c.node(victim))
 	if len(h.c.node(victim).Ring().Peers) > len(members) {

@@ -61,7 +61,7 @@ func (f *faults) fillDisk(name string) (heal func()) {
 	}
 
 	f.workload.mayLackJournals.Store(true)
-	over := f.timeline.begin(incident{what: "disk full", nodes: []string{name}, effect: stops, staysUp: true, mayLoseData: true})
+	over := f.timeline.begin(incident{what: whatDiskFull, nodes: []string{name}, effect: stops, staysUp: true, mayLoseData: true})
 	return func() {
 		free.Store(ampleFreeBytes)
 		over()

@@ -28,9 +28,7 @@ func (f *faults) separate(r *rand.Rand, a, b string) (how string, heal func()) {
 
 // split partitions two members from each other.
 func (f *faults) split(r *rand.Rand) {
-	members := f.members(r)
-	a, b := members[0], members[1]
-
+	a, b := f.pair(r)
 	how, heal := f.separate(r, a+":1", b+":1")
 	defer heal()
 	defer f.timeline.outage("split "+how, a, b)()
@@ -65,8 +63,7 @@ func (f *faults) firewall(r *rand.Rand) {
 // holdConnections holds traffic from one member to another on some or all open connections, while new connections work.
 // Sometimes the sender restarts meanwhile.
 func (f *faults) holdConnections(r *rand.Rand) {
-	members := f.members(r)
-	a, b := members[0], members[1]
+	a, b := f.pair(r)
 	oneIn, picks := oneOf(r, 1, 2), fork(r)
 
 	heal := f.c.net.holdOpen(a+":1", b+":1", func() bool { return picks.IntN(oneIn) == 0 })
@@ -86,9 +83,7 @@ func (f *faults) holdConnections(r *rand.Rand) {
 
 // slowLink delays traffic from one member to another.
 func (f *faults) slowLink(r *rand.Rand) {
-	members := f.members(r)
-	a, b := members[0], members[1]
-
+	a, b := f.pair(r)
 	delay := between(r, time.Millisecond, 500*time.Millisecond)
 	defer f.c.net.delay(a+":1", b+":1", delay)()
 	defer f.timeline.begin(incident{what: "link slow", nodes: []string{a, b}, effect: disturbs, delay: delay})()

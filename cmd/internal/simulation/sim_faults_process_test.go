@@ -7,7 +7,7 @@ import (
 )
 
 // stopOne stops one node or two as SIGTERM does.
-func (f *faults) stopOne(r *rand.Rand) { f.restart(r, "stopped", f.oneOrTwo(r), f.machines.stop) }
+func (f *faults) stopOne(r *rand.Rand) { f.restart(r, whatStopped, f.oneOrTwo(r), f.machines.stop) }
 
 // killOne kills one node or two.
 func (f *faults) killOne(r *rand.Rand) { f.kill(r, f.oneOrTwo(r)...) }
@@ -61,14 +61,14 @@ func (f *faults) crash(r *rand.Rand) func(names []string) (start func(name strin
 }
 
 // rollingRestart restarts the nodes with disks in random order, waiting for each to become ready before stopping the
-// next.
+// next. A node that has left the cluster never becomes ready.
 func (f *faults) rollingRestart(r *rand.Rand) {
 	for _, name := range shuffled(r, f.machines.names) {
-		victims, over := f.beginOutage("restarted in turn", name)
+		victims, over := f.beginOutage(whatRestartedInTurn, name)
 		f.machines.stop(victims)(name)
 		over()
 
-		for f.c.client(name).CheckReady() != nil {
+		for !f.workload.isOutside(name) && f.c.client(name).CheckReady() != nil {
 			if !f.wait(attemptInterval) {
 				return
 			}

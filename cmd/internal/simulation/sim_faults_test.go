@@ -49,9 +49,10 @@ var everyFault = []fault{
 	{"late delivery", 0.7, 0.6, 6, hasApps, (*faults).holdApps},
 	{"all starved", 0.1, 0.2, 1, nil, (*faults).starve},
 	{"nodes stopped", 0.2, 0.3, 2, hasDisks, (*faults).stopOne},
-	{"rolling restarts", 0.15, 0.2, 2, hasFixedDisks, (*faults).rollingRestart},
+	{"rolling restarts", 0.15, 0.2, 2, hasDisks, (*faults).rollingRestart},
 	{"nodes killed", 0.4, 0.8, 6, hasDisks, (*faults).killOne},
 	{"transfers interrupted", 0.4, 0.45, 14, hasLongTransfers, (*faults).interruptTransfer},
+	{"moves interrupted", 0, 0, 14, hasChurn, (*faults).interruptMove},
 	{"leaders killed", 0.2, 0.5, 2, hasDisks, (*faults).killLeader},
 	{"zones stopped", 0.1, 0.4, 2, hasZones, (*faults).stopZone},
 	{"all killed", 0.2, 0.6, 2, hasDisks, (*faults).killAll},
@@ -119,6 +120,15 @@ func (f *faults) member(r *rand.Rand) string { return f.members(r)[0] }
 // members returns the node names in random order, excluding nodes that run outside the cluster.
 func (f *faults) members(r *rand.Rand) []string {
 	return slices.DeleteFunc(shuffled(r, f.world.names()), f.workload.isOutside)
+}
+
+// pair returns two random members. While the cluster has a single member, the other node is one that may join.
+func (f *faults) pair(r *rand.Rand) (a, b string) {
+	members := f.members(r)
+	if len(members) < 2 {
+		return "n1", oneOf(r, f.world.names()[1:]...)
+	}
+	return members[0], members[1]
 }
 
 // leader returns the name of Raft's leader; "" if there is none.

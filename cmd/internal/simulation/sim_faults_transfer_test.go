@@ -75,3 +75,39 @@ func (f *faults) awaitTransfer(wantsSender bool) (name string) {
 	}
 	return ""
 }
+
+// interruptMove stops, fills or kills a node while one of its replicas is moving to another node.
+func (f *faults) interruptMove(r *rand.Rand) {
+	victim := f.awaitMove()
+	if victim == "" {
+		return
+	}
+
+	switch r.IntN(4) {
+	case 0:
+		f.kill(r, victim)
+	case 1:
+		defer f.fillDisk(victim)()
+		f.sleepFaultDuration(r)
+	default:
+		f.restart(r, whatStopped, []string{victim}, f.machines.stop)
+	}
+}
+
+// awaitMove returns a node with a disk that has an in-sync replica outside the partition's target, or "" on timeout.
+func (f *faults) awaitMove() (name string) {
+	const within = 10 * time.Second
+
+	for start := time.Now(); time.Since(start) < within && f.wait(10*cloudFsync); {
+		m := f.bursts.counters.stored.latestMap()
+		for _, p := range m.Peers {
+			isMoving := func(row partition.Row) bool {
+				return slices.Contains(row.InSync, p.ID) && !slices.Contains(row.Target, p.ID)
+			}
+			if slices.Contains(f.machines.names, p.Name) && !f.machines.isReserved(p.Name) && slices.ContainsFunc(m.Table, isMoving) {
+				return p.Name
+			}
+		}
+	}
+	return ""
+}

@@ -39,6 +39,14 @@ type incident struct {
 	members map[string]bool // for exits: the cluster members known to the node
 }
 
+// The values of incident.what that the checks refer to.
+const (
+	whatStopped         = "stopped"
+	whatRestartedInTurn = "restarted in turn"
+	whatDiskFull        = "disk full"
+	whatGrowing         = "the cluster is still growing"
+)
+
 // effect is what an incident does to its nodes.
 type effect int
 
