@@ -218,3 +218,40 @@ func TestJoinInterruptedByCrashResumesAfterRestart(t *testing.T) {
 		c.expect("k", "v", "a", "b")
 	})
 }
+
+// The entry that adds the joiner waits in the leader's log, and commits once the quorum is back.
+func TestJoinThatFailedIsNotCompletedWhenClusterAddsNodeLate(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, memoryDir(t), "a", "b", "x")
+		c.join("b", "a")
+		c.put("a", "k", "of the cluster")
+		time.Sleep(longRunning)
+		c.put("x", "k", "of x")
+		leader, follower := c.withRole(true, []string{"a", "b"})
+
+		var once sync.Once
+		heal := func() {}
+		x := c.node("x")
+		c.net.onSend(func(from string) {
+			if from == "x:1" && x.State().Get().Join != nil { // x is about to send Add
+				once.Do(func() { heal = c.net.partition(leader+":1", follower[0]+":1") })
+			}
+		})
+		_, err := c.tryJoin("x", leader)
+		errIs(t, err, partition.ErrUnavailable)
+		heal()
+		c.eventually(time.Minute, "added late", func() error {
+			if _, ok := c.node(leader).Ring().PeerNamed("x"); !ok {
+				return errors.New("the map does not list x")
+			}
+			return nil
+		})
+
+		time.Sleep(10 * time.Second)
+		c.expectPeers("x")
+		c.expect("k", "of the cluster", "a")
+
+		c.join("x", "a")
+		m.expectCluster(map[string]string{"k": "of x"}, "a", "b", "x")
+	})
+}

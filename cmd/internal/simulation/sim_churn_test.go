@@ -305,11 +305,19 @@ func (h *churn) pauseMember() bool {
 	return true
 }
 
-// joinReplacements joins the replacements of lost nodes that are still outside the cluster.
+// joinReplacements joins the nodes that the map lists, but that are outside the cluster: the replacements of lost nodes,
+// and nodes that were added after their join had failed.
 func (h *churn) joinReplacements() {
 	h.c.awaitDone(h.names)
 	members := h.c.members(h.w.main)
 	h.c.eventually(time.Minute, "there", func() error { return h.c.node(members[0]).Serving() })
+	h.c.eventually(time.Minute, "led", func() error {
+		if !slices.ContainsFunc(members, h.c.isLeader) {
+			return errors.New("there is no leader")
+		}
+		return nil
+	})
+	time.Sleep(time.Second) // a new leader may still commit the entry of a join that has timed out
 	for _, p := range h.c.node(members[0]).Ring().Peers {
 		if !slices.Contains(members, p.Name) {
 			h.c.join(p.Name, members...)
