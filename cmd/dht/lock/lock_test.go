@@ -137,6 +137,22 @@ func TestLockStopsChildrenOfCommand(t *testing.T) {
 	(<-result).Expect(t, "the lock is lost", cli.ExitError, "child stopped\n")
 }
 
+// After Ctrl-C, a worker must not get more time without the lock.
+func TestWaitForCleanupEndsWhenLockIsLost(t *testing.T) {
+	self, err := os.FindProcess(os.Getpid())
+	if err != nil {
+		t.Fatal(err)
+	}
+	lost, lose := context.WithCancel(t.Context())
+	lose()
+	signals := make(chan os.Signal, 1)
+	signals <- syscall.SIGTERM
+	awaitCleanup(lost, processTree{self.Pid: self}, signals, time.Now().Add(time.Minute))
+	if len(signals) == 0 {
+		t.Error("it waited until SIGTERM, want it to return because the lock is lost")
+	}
+}
+
 func TestLockCommandDetectsHeldLockWithWriteOnlyToken(t *testing.T) {
 	token := dht.Run(t, "", nil, "token", "job", "write:")
 	tokens := filepath.Join(t.TempDir(), "tokens")
