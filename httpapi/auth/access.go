@@ -113,7 +113,7 @@ var (
 	errTwoTokens    = errors.New("send one token, in one header")
 	errNoCert       = errors.New("send a client certificate with \"curl --cert FILE --key FILE\", or set DHT_CERT and DHT_KEY for dht")
 	errEmptyACL     = errors.New("this node refuses all clients, because its tokens file is empty or invalid: see the node's log")
-	errNeedsTLS     = errors.New("this node requires TLS: use https://, or start it with --plain")
+	errNeedsTLS     = errors.New("this node requires TLS: use https://, and set DHT_CA if its CA is private; or start the node with --plain")
 )
 
 // ErrExpired means that the certificate with which a client connected has expired since.

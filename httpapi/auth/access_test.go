@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,6 +59,16 @@ func TestTLSOnlyRejectsPlainRemoteCallers(t *testing.T) {
 		if err := access.Authorize(kv.Caller{Address: address}, kv.ReadKeys, "k"); codeOf(err) != want {
 			t.Errorf("from %q: got %v, want code %d", address, err, want)
 		}
+	}
+}
+
+func TestTLSOnlyNamesVariableForPrivateCA(t *testing.T) {
+	access, err := auth.OpenAccess(auth.AccessConfig{TLSOnly: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := access.Authorize(kv.Caller{Address: "192.0.2.1:1"}, kv.ReadKeys, "k"); err == nil || !strings.Contains(err.Error(), "DHT_CA") {
+		t.Errorf("got %v, want an error that names DHT_CA", err)
 	}
 }
 
