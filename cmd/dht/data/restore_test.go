@@ -141,6 +141,9 @@ func TestRestoreCountsExpiredKeys(t *testing.T) {
 	} {
 		n.Run(t, "", "del", "kept")
 		expectMessages(t, n.Run(t, backup.String(), clitest.SplitArgs("restore - "+flags)...), cli.ExitOK, want)
+		if got := n.Run(t, backup.String(), clitest.SplitArgs("restore - --prefix session "+flags)...); strings.Contains(got.Stderr, "has no key") {
+			t.Errorf("%s: got %q, want no warning, because the backup has the expired key", flags, got.Stderr)
+		}
 	}
 }
 
