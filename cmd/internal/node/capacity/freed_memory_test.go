@@ -115,21 +115,43 @@ func TestFullNodeReleasesMemoryOfDeletedValues(t *testing.T) {
 
 // Chunks take no new records while they are being emptied, so values that are written meanwhile need more memory.
 func TestReplacingDeletedValuesTakesNoMoreMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const count, valueBytes = testMemory / 4 / 1000, 1000
-		n := newMemoryNode(t)
-		n.write(count, valueBytes, n.slots[:]...)
-		before, _, _ := n.store.Space()
+	synctest.Test(t, func(t *testing.T) { newMemoryNode(t).expectReplacedValuesTakeNoMoreMemory() })
+}
 
-		n.write(count, 0, n.slots[0])
-		reclaimed := make(chan error, 1)
-		go func() { reclaimed <- n.store.Reclaim(t.Context(), false) }()
-		synctest.Wait()
-		n.write(count, valueBytes, n.slots[0])
-		free, _, _ := n.store.Space()
-		n.must(<-reclaimed)
-		if free < before-1<<20 {
-			t.Errorf("%d bytes were free before the values were replaced, but only %d afterwards", before, free)
+// A node empties fuller chunks after it has dropped a replica, but only for a limited number of checks.
+func TestReplacingDeletedValuesTakesNoMoreMemoryLongAfterDrop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newMemoryNode(t)
+		dropped, err := n.store.Create(1, partition.ID(len(n.slots)))
+		n.must(err)
+		n.write(1, 1000, dropped)
+		b := n.store.NewBatch()
+		b.Drop(1, partition.ID(len(n.slots)), dropped)
+		n.must(b.Commit())
+
+		for range 60 {
+			time.Sleep(time.Second)
+			n.must(n.store.Reclaim(t.Context(), false))
 		}
+		n.expectReplacedValuesTakeNoMoreMemory()
 	})
+}
+
+// expectReplacedValuesTakeNoMoreMemory deletes a replica's values, and writes them again while the store reclaims memory.
+func (n *memoryNode) expectReplacedValuesTakeNoMoreMemory() {
+	n.Helper()
+	const count, valueBytes = testMemory / 4 / 1000, 1000
+	n.write(count, valueBytes, n.slots[:]...)
+	before, _, _ := n.store.Space()
+
+	n.write(count, 0, n.slots[0])
+	reclaimed := make(chan error, 1)
+	go func() { reclaimed <- n.store.Reclaim(n.Context(), false) }()
+	synctest.Wait()
+	n.write(count, valueBytes, n.slots[0])
+	free, _, _ := n.store.Space()
+	n.must(<-reclaimed)
+	if free < before-1<<20 {
+		n.Errorf("%d bytes were free before the values were replaced, but only %d afterwards", before, free)
+	}
 }
