@@ -82,6 +82,7 @@ func TestStatusOffersFewerReplicasOnlyIfThatIsNeededAndHelps(t *testing.T) {
 			delete(o.Reports, 4)
 			*o.Reports[1].Replicas.Capacity = 220
 		}, ""},
+		"the space is on a leaving node": {func(_ *Observation, m *partition.Map) { m.Peers[3].State = partition.Leaving }, ""},
 		"the space is on one node": {func(o *Observation, _ *partition.Map) {
 			*o.Reports[1].Replicas.Capacity, *o.Reports[2].Replicas.Capacity, *o.Reports[3].Replicas.Capacity = 10_000, 0, 0
 		}, ""},
