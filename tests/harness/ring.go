@@ -27,6 +27,7 @@ type RingRow struct {
 	Primary string
 	InSync  []string `json:"in_sync"`
 	Target  []string // preferred primary first
+	Former  []string // out of sync, but not deleted
 }
 
 // Ring returns the node's partition map.
@@ -93,6 +94,16 @@ func (r *Ring) Primaries() map[string]int {
 // Replicas returns the number of in-sync replicas on each peer, by name.
 func (r *Ring) Replicas() map[string]int {
 	return r.count(func(row RingRow) []string { return row.InSync })
+}
+
+// OnlyCopies returns the number of partitions that no other peer stores, not even out of sync, by name.
+func (r *Ring) OnlyCopies() map[string]int {
+	return r.count(func(row RingRow) []string {
+		if holders := slices.Concat(row.InSync, row.Former); len(holders) == 1 {
+			return holders
+		}
+		return nil
+	})
 }
 
 func (r *Ring) count(of func(RingRow) []string) map[string]int {
