@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"time"
@@ -11,7 +12,8 @@ import (
 
 // A nearly full cluster that loses two nodes may lack the space for two replicas of every partition, because it never
 // deletes a healthy third replica. So all writes must return only if the survivors clearly have that space. Otherwise
-// the cluster must spend its space in the right order, and keep the replicas that it has.
+// the cluster must repair as many partitions as clearly fit, spend its space in the right order, and keep the replicas
+// that it has.
 
 const (
 	minInSync = 2 // the replicas that a partition needs for writes
@@ -31,16 +33,8 @@ func (alive survivors) among(lists ...[]string) []string {
 	return slices.Compact(ids)
 }
 
-// repairMap holds the fields of GET /dht/ring that show a repair.
-type repairMap struct {
-	Peers []harness.RingPeer
-	Table []struct {
-		harness.RingRow
-		Former []string // out of sync, but not deleted
-	}
-}
-
-func (m *repairMap) countShort(alive survivors) (short int) {
+// countShort returns how many partitions have too few replicas for writes.
+func (alive survivors) countShort(m *harness.Ring) (short int) {
 	for _, row := range m.Table {
 		if len(alive.among(row.InSync)) < minInSync {
 			short++
@@ -74,7 +68,8 @@ func (s *faultState) killTwoOfFullCluster(victims ...*member) {
 		alive[before.Peers[slices.IndexFunc(before.Peers, func(p harness.RingPeer) bool { return p.Name == m.Name })].ID] = m
 	}
 
-	need, slots := s.measureRoom(observer, before, alive)
+	room := repairRoom{alive, before, s.measureSlots(observer, before, alive)}
+	need, slots := room.totals()
 	s.log("writes need %d replicas on the survivors, and %d fit", need, slots)
 	if slots >= need+spareSlots {
 		s.killForAWhile(victims...)
@@ -85,38 +80,101 @@ func (s *faultState) killTwoOfFullCluster(victims ...*member) {
 	for _, m := range alive {
 		logged[m] = len(m.Log())
 	}
-	s.kill(victims...)
-	for p, evidence := range s.watchRepair(observer, before, alive) {
-		startedOver := regexp.MustCompile(fmt.Sprintf(`a snapshot begins again.* partition=%d `, p))
+	mayStartThird := func(p int) bool {
 		wasShort := len(alive.among(before.Table[p].InSync)) < minInSync // otherwise only the third replica has a snapshot
-		if !wasShort || !slices.ContainsFunc(s.healthy(), func(m *member) bool { return startedOver.MatchString(m.Log()[logged[m]:]) }) {
-			s.must(fmt.Errorf("partition %d got a third replica before others had their second: %s", p, evidence))
-		}
+		return wasShort && slices.ContainsFunc(s.healthy(), func(m *member) bool { return alive.restartedSnapshot(m.Log()[logged[m]:], p) })
 	}
+	s.kill(victims...)
+	for p, evidence := range s.watchRepair(observer, before, alive, mayStartThird) {
+		s.must(fmt.Errorf("partition %d got a third replica before others had their second: %s", p, evidence))
+	}
+	s.awaitRepairThatFits(observer, room)
 
 	s.sleep(0, 4*time.Second)
 	s.must(s.restart(s.rng, victims...))
 	s.awaitFailover()
 }
 
-func (s *faultState) readRepairMap(from *member) *repairMap {
-	m := new(repairMap)
-	s.must(from.JSON("/dht/ring", m))
+func (s *faultState) readRepairMap(from *member) *harness.Ring {
+	m, err := from.Ring()
+	s.must(err)
 	return m
 }
 
-// measureRoom returns how many replicas the survivors must hold for all writes to return, and how many fit. A replica
-// that writes wait for may use three quarters of the repair reserve.
-func (s *faultState) measureRoom(observer *member, m *repairMap, alive survivors) (need, slots int) {
-	held := make(map[string]int)
-	for _, row := range m.Table {
-		ids := alive.among(row.InSync)
-		need += max(minInSync, len(ids))
-		for _, id := range ids {
-			held[id]++
+// restartedSnapshot reports whether the log shows that a snapshot of partition p to a survivor had to start over.
+func (alive survivors) restartedSnapshot(log string, p int) bool {
+	for _, m := range alive {
+		if regexp.MustCompile(fmt.Sprintf(`a snapshot begins again.* partition=%d to=%s `, p, m.Name)).MatchString(log) {
+			return true
+		}
+	}
+	return false
+}
+
+// repairRoom is the survivors' space just before the loss.
+type repairRoom struct {
+	alive  survivors
+	before *harness.Ring
+	slots  map[string]int // how many replicas fit on each survivor, including those that it has
+}
+
+// totals returns how many replicas the survivors must hold for all writes to return, and how many fit.
+func (r repairRoom) totals() (need, slots int) {
+	for _, row := range r.before.Table {
+		need += max(minInSync, len(r.alive.among(row.InSync)))
+	}
+	for _, n := range r.slots {
+		slots += n
+	}
+	return need, slots
+}
+
+// maxShort returns how many partitions may stay short, given the current map: those whose second replica does not fit,
+// and spareSlots more. Two kinds of slots are of no use to them:
+//
+//   - A survivor cannot take the second replica of a partition whose first it has.
+//   - P11 allows some third replicas during the repair, and never deletes one to make room.
+func (r repairRoom) maxShort(now *harness.Ring) int {
+	free, usable := maps.Clone(r.slots), make(map[string]int)
+	for p, row := range r.before.Table {
+		had, has := r.alive.among(row.InSync), r.alive.among(now.Table[p].InSync)
+		for id := range r.alive {
+			if slices.Contains(had, id) {
+				free[id]--
+			} else if len(had) < minInSync {
+				usable[id]++
+			}
+		}
+		if len(has) > max(minInSync, len(had)) {
+			free[slices.DeleteFunc(has, func(id string) bool { return slices.Contains(had, id) })[0]]--
 		}
 	}
 
+	short := r.alive.countShort(r.before)
+	for id := range r.alive {
+		short -= min(free[id], usable[id])
+	}
+	return max(0, short+spareSlots)
+}
+
+// awaitRepairThatFits waits until the partitions whose second replica clearly fits have one. P11 sets no time for that,
+// and a node backs off for 10 seconds or more if a replica does not fit, so the repair may outlast watchRepair.
+func (s *faultState) awaitRepairThatFits(observer *member, room repairRoom) {
+	s.must(harness.PollEvery(retryInterval, failoverTimeout, func() error {
+		m := s.readRepairMap(observer)
+		short, limit := room.alive.countShort(m), room.maxShort(m)
+		if short > limit {
+			return fmt.Errorf("%d partitions reject writes, but the space on the survivors justifies at most %d", short, limit)
+		}
+		s.log("%d of %d short partitions are left, and %d may be", short, room.alive.countShort(room.before), limit)
+		return nil
+	}))
+}
+
+// measureSlots returns how many replicas fit on each survivor. A replica that writes wait for may use three quarters of
+// the repair reserve.
+func (s *faultState) measureSlots(observer *member, m *harness.Ring, alive survivors) map[string]int {
+	held, slots := m.Replicas(), make(map[string]int)
 	var status repairStatus
 	s.must(observer.JSON("/dht/status", &status))
 	for _, n := range status.Nodes {
@@ -125,17 +183,21 @@ func (s *faultState) measureRoom(observer *member, m *repairMap, alive survivors
 		case r == nil || r.Used == 0:
 			s.must(fmt.Errorf("%s reports no space", alive[n.ID].Name))
 		default:
-			slots += (r.Capacity + r.RepairReserve*3/4) * held[n.ID] / r.Used
+			slots[n.ID] = (r.Capacity + r.RepairReserve*3/4) * held[alive[n.ID].Name] / r.Used
 		}
 	}
-	return need, slots
+	return slots
 }
 
 // watchRepair follows a repair until no partition is short, or for orderedRepairTime after both deaths are known. It
 // aborts the fault if a replica is deleted. It returns the partitions that got a third replica, with the evidence.
-func (s *faultState) watchRepair(observer *member, last *repairMap, alive survivors) map[int]string {
+//
+// mayStartThird can exempt a partition. It is called as soon as the partition has its second replica, because a snapshot
+// that starts over after that is the third replica's own.
+func (s *faultState) watchRepair(observer *member, last *harness.Ring, alive survivors, mayStartThird func(p int) bool) map[int]string {
 	thirds := make(map[int]string)
 	planned := make(map[int]bool) // the third replica existed, or may have been started, before both deaths were known
+	exempt := make(map[int]bool)
 	end := time.Now().Add(failoverTimeout)
 	for known := false; ; time.Sleep(retryInterval / 2) {
 		polledAt := time.Now()
@@ -144,17 +206,21 @@ func (s *faultState) watchRepair(observer *member, last *repairMap, alive surviv
 			s.must(observer.JSON("/dht/status", &status))
 		}
 		m := s.readRepairMap(observer)
-		short := m.countShort(alive)
+		short := alive.countShort(m)
 		for p, row := range m.Table {
 			had, has := alive.among(last.Table[p].InSync, last.Table[p].Former), alive.among(row.InSync, row.Former)
 			if len(has) < min(len(had), replicas) {
 				s.must(fmt.Errorf("partition %d had replicas on %v, and has them only on %v", p, had, has))
 			}
 			planned[p] = planned[p] || (!known && len(alive.among(last.Table[p].Target)) == replicas)
+			if len(alive.among(last.Table[p].InSync)) < minInSync && len(alive.among(row.InSync)) >= minInSync && mayStartThird(p) {
+				exempt[p] = true
+			}
 		}
 
 		if short == 0 || (known && time.Now().After(end)) {
 			s.log("%d partitions reject writes, and %d got a third replica meanwhile", short, len(thirds))
+			maps.DeleteFunc(thirds, func(p int, _ string) bool { return exempt[p] })
 			return thirds
 		}
 		for p, row := range m.Table {
