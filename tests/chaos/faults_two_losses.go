@@ -68,8 +68,7 @@ func (s *faultState) killTwoOfFullCluster(victims ...*member) {
 		alive[before.Peers[slices.IndexFunc(before.Peers, func(p harness.RingPeer) bool { return p.Name == m.Name })].ID] = m
 	}
 
-	room := repairRoom{alive, before, s.measureSlots(observer, before, alive)}
-	need, slots := room.totals()
+	need, slots, slotsOn := s.measureRoom(observer, before, alive)
 	s.log("writes need %d replicas on the survivors, and %d fit", need, slots)
 	if slots >= need+spareSlots {
 		s.killForAWhile(victims...)
@@ -88,7 +87,7 @@ func (s *faultState) killTwoOfFullCluster(victims ...*member) {
 	for p, evidence := range s.watchRepair(observer, before, alive, mayStartThird) {
 		s.must(fmt.Errorf("partition %d got a third replica before others had their second: %s", p, evidence))
 	}
-	s.awaitRepairThatFits(observer, room)
+	s.awaitRepairThatFits(observer, alive, slotsOn)
 
 	s.sleep(0, 4*time.Second)
 	s.must(s.restart(s.rng, victims...))
@@ -111,70 +110,53 @@ func (alive survivors) restartedSnapshot(log string, p int) bool {
 	return false
 }
 
-// repairRoom is the survivors' space just before the loss.
-type repairRoom struct {
-	alive  survivors
-	before *harness.Ring
-	slots  map[string]int // how many replicas fit on each survivor, including those that it has
-}
-
-// totals returns how many replicas the survivors must hold for all writes to return, and how many fit.
-func (r repairRoom) totals() (need, slots int) {
-	for _, row := range r.before.Table {
-		need += max(minInSync, len(r.alive.among(row.InSync)))
-	}
-	for _, n := range r.slots {
-		slots += n
-	}
-	return need, slots
-}
-
-// maxShort returns how many partitions may stay short, given the current map: those whose second replica does not fit,
-// and spareSlots more. Two kinds of slots are of no use to them:
+// countRepairable returns how many short partitions could get a second replica in the survivors' free slots. slotsOn
+// says how many replicas fit on each survivor, including those that it has.
 //
-//   - A survivor cannot take the second replica of a partition whose first it has.
-//   - P11 allows some third replicas during the repair, and never deletes one to make room.
-func (r repairRoom) maxShort(now *harness.Ring) int {
-	free, usable := maps.Clone(r.slots), make(map[string]int)
-	for p, row := range r.before.Table {
-		had, has := r.alive.among(row.InSync), r.alive.among(now.Table[p].InSync)
-		for id := range r.alive {
-			if slices.Contains(had, id) {
-				free[id]--
-			} else if len(had) < minInSync {
-				usable[id]++
+// It judges the current map, because the total space before the loss promises too much. Placement never takes space
+// back, so third replicas keep their slots, and the last free slots may be on the node that has the short partitions.
+func (alive survivors) countRepairable(m *harness.Ring, slotsOn map[string]int) (repairable int) {
+	for id := range alive {
+		free, wanted := slotsOn[id], 0
+		for _, row := range m.Table {
+			if slices.Contains(row.InSync, id) {
+				free--
+			} else if len(alive.among(row.InSync)) < minInSync {
+				wanted++
 			}
 		}
-		if len(has) > max(minInSync, len(had)) {
-			free[slices.DeleteFunc(has, func(id string) bool { return slices.Contains(had, id) })[0]]--
-		}
+		repairable += max(0, min(free, wanted))
 	}
-
-	short := r.alive.countShort(r.before)
-	for id := range r.alive {
-		short -= min(free[id], usable[id])
-	}
-	return max(0, short+spareSlots)
+	return min(repairable, alive.countShort(m))
 }
 
-// awaitRepairThatFits waits until the partitions whose second replica clearly fits have one. P11 sets no time for that,
-// and a node backs off for 10 seconds or more if a replica does not fit, so the repair may outlast watchRepair.
-func (s *faultState) awaitRepairThatFits(observer *member, room repairRoom) {
+// awaitRepairThatFits waits until at most spareSlots partitions lack a second replica that fits. P11 sets no time for
+// that, and a node backs off for 10 seconds or more if a replica does not fit, so the repair may outlast watchRepair.
+func (s *faultState) awaitRepairThatFits(observer *member, alive survivors, slotsOn map[string]int) {
 	s.must(harness.PollEvery(retryInterval, failoverTimeout, func() error {
 		m := s.readRepairMap(observer)
-		short, limit := room.alive.countShort(m), room.maxShort(m)
-		if short > limit {
-			return fmt.Errorf("%d partitions reject writes, but the space on the survivors justifies at most %d", short, limit)
+		short, repairable := alive.countShort(m), alive.countRepairable(m, slotsOn)
+		if repairable > spareSlots {
+			return fmt.Errorf("%d partitions reject writes, although the survivors have room to repair %d", short, repairable)
 		}
-		s.log("%d of %d short partitions are left, and %d may be", short, room.alive.countShort(room.before), limit)
+		s.log("the survivors seem to have room for %d of the %d partitions that are still short", repairable, short)
 		return nil
 	}))
 }
 
-// measureSlots returns how many replicas fit on each survivor. A replica that writes wait for may use three quarters of
-// the repair reserve.
-func (s *faultState) measureSlots(observer *member, m *harness.Ring, alive survivors) map[string]int {
-	held, slots := m.Replicas(), make(map[string]int)
+// measureRoom returns how many replicas the survivors must hold for all writes to return, and how many fit, in all and
+// on each survivor. A replica that writes wait for may use three quarters of the repair reserve.
+func (s *faultState) measureRoom(observer *member, m *harness.Ring, alive survivors) (need, slots int, slotsOn map[string]int) {
+	held := make(map[string]int)
+	for _, row := range m.Table {
+		ids := alive.among(row.InSync)
+		need += max(minInSync, len(ids))
+		for _, id := range ids {
+			held[id]++
+		}
+	}
+
+	slotsOn = make(map[string]int)
 	var status repairStatus
 	s.must(observer.JSON("/dht/status", &status))
 	for _, n := range status.Nodes {
@@ -183,10 +165,11 @@ func (s *faultState) measureSlots(observer *member, m *harness.Ring, alive survi
 		case r == nil || r.Used == 0:
 			s.must(fmt.Errorf("%s reports no space", alive[n.ID].Name))
 		default:
-			slots[n.ID] = (r.Capacity + r.RepairReserve*3/4) * held[alive[n.ID].Name] / r.Used
+			slotsOn[n.ID] = (r.Capacity + r.RepairReserve*3/4) * held[n.ID] / r.Used
+			slots += slotsOn[n.ID]
 		}
 	}
-	return slots
+	return need, slots, slotsOn
 }
 
 // watchRepair follows a repair until no partition is short, or for orderedRepairTime after both deaths are known. It

@@ -18,29 +18,26 @@ func ringOf(sets []string, counts ...int) *harness.Ring {
 	return ring
 }
 
-func TestTwoLossesLeaveShortOnlyPartitionsThatDoNotFit(t *testing.T) {
+func TestShortPartitionIsRepairableOnlyIfAnotherSurvivorHasRoom(t *testing.T) {
 	alive := survivors{"a": {}, "b": {}, "c": {}} // x and y are lost
 	// Each survivor has 18 replicas, and 24 partitions are short.
-	even := ringOf([]string{"abx", "bcx", "acy", "axy", "bxy", "cxy"}, 5, 5, 5, 8, 8, 8)
-	withThirds := ringOf([]string{"abc", "bc", "ac", "a", "b", "c"}, 5, 5, 5, 8, 8, 8)
-	repaired := ringOf([]string{"ab", "bc", "ac", "ab", "bc", "ac"}, 5, 5, 5, 8, 8, 8)
-	allOnA := ringOf([]string{"bcx", "axy"}, 18, 18)
+	unrepaired := ringOf([]string{"abx", "bcx", "acy", "axy", "bxy", "cxy"}, 5, 5, 5, 8, 8, 8)
 
 	for name, test := range map[string]struct {
-		before, now *harness.Ring
-		slots       int // on each survivor
-		lacking     int // second replicas that do not fit
+		ring  *harness.Ring
+		slots int // on each survivor
+		want  int
 	}{
-		"all just fit":                     {even, even, 26, 0},
-		"three do not fit":                 {even, even, 25, 3},
-		"none fits":                        {even, even, 18, 24},
-		"second replicas change nothing":   {even, repaired, 25, 3},
-		"third replicas have taken space":  {even, withThirds, 25, 8},
-		"a node has every short partition": {allOnA, allOnA, 24, 6},
+		"all fit":                                {unrepaired, 30, 24},
+		"three do not fit":                       {unrepaired, 25, 21},
+		"the survivors are overfull":             {unrepaired, 17, 0},
+		"the repair has used all slots":          {ringOf([]string{"ab", "bc", "ac", "a", "b", "c"}, 12, 12, 12, 1, 1, 1), 25, 0},
+		"third replicas have taken slots":        {ringOf([]string{"abc", "bc", "ac", "a", "b", "c"}, 5, 5, 5, 8, 8, 8), 25, 16},
+		"only the partitions' own node has room": {ringOf([]string{"ab", "ac", "bc", "abc", "c"}, 21, 16, 16, 9, 2), 46, 0},
 	} {
-		room := repairRoom{alive, test.before, map[string]int{"a": test.slots, "b": test.slots, "c": test.slots}}
-		if got, want := room.maxShort(test.now), test.lacking+spareSlots; got != want {
-			t.Errorf("%s: %d partitions may stay short, want %d", name, got, want)
+		slotsOn := map[string]int{"a": test.slots, "b": test.slots, "c": test.slots}
+		if got := alive.countRepairable(test.ring, slotsOn); got != test.want {
+			t.Errorf("%s: got %d repairable partitions, want %d", name, got, test.want)
 		}
 	}
 }
