@@ -21,12 +21,12 @@ const (
 	lossSpace = 128 << 20
 )
 
-var everyLoss = flag.Bool("every-loss", false, "also run the slow tests of two losses that the simulation duplicates")
+var everyLoss = flag.Bool("every-loss", false, "also run the slow tests of two losses")
 
 func skipUnlessEveryLoss(t *testing.T) {
 	t.Helper()
 	if !*everyLoss {
-		t.Skip("the soak simulates this case; to run it with real nodes, pass -every-loss")
+		t.Skip("this case is slow with real nodes; to run it, pass -every-loss")
 	}
 }
 
