@@ -79,9 +79,14 @@ func (f *faults) rollingRestart(r *rand.Rand) {
 
 // upgrade raises the feature level by a rolling restart, which runs concurrently with the other faults.
 func (f *faults) upgrade(r *rand.Rand) {
-	if f.sleep(r, f.world.calm, f.world.calm+f.world.length/4) {
-		f.rollingRestart(r)
+	if !f.sleep(r, f.world.calm, f.world.calm+f.world.length/4) {
+		return
 	}
+	if f.world.churn { // churn suspends all faults while it clones or destroys a node
+		f.active <- struct{}{}
+		defer func() { <-f.active }()
+	}
+	f.rollingRestart(r)
 }
 
 // restart takes down the named nodes with the end callback, and restarts them in random order. The nodes must have
