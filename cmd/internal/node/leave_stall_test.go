@@ -1,0 +1,26 @@
+package node
+
+import (
+	"slices"
+	"testing"
+
+	"pipelinedht/partition"
+)
+
+// Leaver a is the primary, and can hand over only to a node of the target. So b and c do not help, although they are in sync.
+func TestLeaveNamesDownNodesIfWholeTargetIsDown(t *testing.T) {
+	m := &partition.Map{
+		Settings: partition.Settings{Replicas: 2},
+		Peers: []partition.Peer{
+			{ID: 1, Name: "a", State: partition.Leaving},
+			{ID: 2, Name: "b", State: partition.Active},
+			{ID: 3, Name: "c", State: partition.Active},
+			{ID: 4, Name: "e", State: partition.Down},
+			{ID: 5, Name: "d", State: partition.Down},
+		},
+		Table: []partition.Row{{Primary: 1, InSync: []partition.NodeID{1, 2, 3}, Target: []partition.NodeID{4, 5}, MinInSync: 1}},
+	}
+	if got, want := awaitedByLeave(m, 1), []string{"d", "e"}; !slices.Equal(got, want) {
+		t.Errorf("the leave waits for %q, want %q", got, want)
+	}
+}
