@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admission"
+	"pipelinedht/partition/rpc"
 )
 
 // The first attempt is part of the batch, and the retries are separate RPCs. The retries must remember that the first
@@ -41,4 +43,28 @@ func TestBatchWriteStaysAmbiguousAfterLostResponse(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A batch that would have to queue for memory drops the values that it gets, so they should not cross the network.
+func TestBatchAsksForFewValuesWhileOthersQueueForMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		response := &rpc.Batch{Requests: []*partition.Request{{Read: true}}}
+		net := &scriptedNet{replies: []reply{replyWith(response, nil)}}
+		r, stop := startRouter(net, mapWithPrimary(1, 2))
+		defer stop()
+		budget := admission.NewBudget(1 << 20)
+		defer budget.TryAcquire(t.Context(), 1).Release()
+		get := func() {
+			r.Batch(admission.NewCharge(t.Context(), budget, 0), []*partition.Request{{Read: true, Op: partition.Op{Key: []byte("k")}}})
+		}
+
+		get()
+		go budget.Acquire(t.Context(), 1<<20)
+		synctest.Wait()
+		get()
+
+		if len(net.sent) != 2 || net.sent[0].isSparing || !net.sent[1].isSparing {
+			t.Errorf("got %+v, want two calls, of which only the second is sparing", net.sent)
+		}
+	})
 }

@@ -34,6 +34,8 @@ type sentRequest struct {
 	lane partition.Lane
 	op   partition.Op // of a write
 	key  string       // of a read
+
+	isSparing bool // of a batch
 }
 
 func (s *scriptedNet) Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
@@ -62,6 +64,8 @@ func (s *scriptedNet) next(to partition.NodeID, lane partition.Lane, body []byte
 		c.op = req.Op
 	case *rpc.Read:
 		c.key = string(req.Key)
+	case *rpc.Batch:
+		c.isSparing = req.IsSparing
 	}
 	s.sent = append(s.sent, c)
 	return s.replies[min(len(s.sent), len(s.replies))-1], nil
