@@ -74,8 +74,8 @@ type cluster struct {
 	histories []*lincheck.History
 }
 
-// runSim runs f with a cluster that has no nodes yet, in simulated time. Then it closes all nodes and
-// checks the histories of the workloads for linearizability.
+// runSim runs f with a cluster that has no nodes yet, in simulated time. Then it closes all nodes, and
+// checks that their budgets are empty, and that the histories of the workloads are linearizable.
 func runSim(t *testing.T, f func(c *cluster)) {
 	t.Helper()
 	for _, violation := range runSimUnchecked(t, f) {
@@ -111,9 +111,11 @@ func runSeed(t *testing.T, seed uint64, f func(c *cluster)) (violations []linche
 			for _, user := range c.clients {
 				user.Close()
 			}
+			budgets := c.findBudgets()
 			for name := range c.nodes {
 				c.stop(name)
 			}
+			budgets.awaitEmpty(t)
 			histories = c.histories
 		}()
 
