@@ -53,6 +53,10 @@ var loads = []load{
 	{name: "batches of pages read slowly", limitMiB: 256, crowds: []crowd{slowly(getBatches(950, 20, pageBytes))}},
 	{name: "batches of pages at one of three nodes", limitMiB: 256, peers: 2, crowds: []crowd{getBatches(950, 20, pageBytes)}},
 	{name: "batches of pages and puts", limitMiB: 256, crowds: []crowd{mixedBatches(950, 20, pageBytes)}},
+	{
+		name: "batches of pages beside transactions", limitMiB: 256,
+		crowds: []crowd{getBatches(100, 100, pageBytes), putTransactions(100, 8, tinyBytes)},
+	},
 	{name: "batches of tiny gets", limitMiB: 256, crowds: []crowd{getBatches(950, 1000, tinyBytes)}},
 	{name: "batches of tiny puts", limitMiB: 256, isRoutine: true, crowds: []crowd{putBatches(950, 1000, tinyBytes)}},
 	{name: "transactions of puts", limitMiB: 256, isRoutine: true, crowds: []crowd{putTransactions(950, 100, 500)}},
