@@ -55,7 +55,7 @@ var loads = []load{
 	{name: "batches of pages and puts", limitMiB: 256, crowds: []crowd{mixedBatches(950, 20, pageBytes)}},
 	{
 		name: "batches of pages beside transactions", limitMiB: 256,
-		crowds: []crowd{getBatches(100, 100, pageBytes), putTransactions(100, 8, tinyBytes)},
+		crowds: []crowd{getBatches(200, 100, pageBytes), putTransactions(200, 4, tinyBytes)},
 	},
 	{name: "batches of tiny gets", limitMiB: 256, crowds: []crowd{getBatches(950, 1000, tinyBytes)}},
 	{name: "batches of tiny puts", limitMiB: 256, isRoutine: true, crowds: []crowd{putBatches(950, 1000, tinyBytes)}},
