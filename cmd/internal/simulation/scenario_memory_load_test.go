@@ -17,8 +17,8 @@ import (
 // lasts. At full size the nodes have the limits of 256 MiB. Otherwise the values and the budgets are scaled down.
 
 // startApart starts a, b and c with the given size of the budgets for batches and replies; 0 means that of 256 MiB. It stores
-// count values of the given size, and returns a batch that gets them.
-func (c *cluster) startApart(budgets, count, size int) (gets string) {
+// count values of the given size, a third at each node, and returns their keys and a batch that gets them.
+func (c *cluster) startApart(budgets, count, size int) (keys []string, gets string) {
 	dir := memoryDir(c.t)
 	onDisk := func(cfg *Config) {
 		cfg.DataDir, cfg.Replicas, cfg.Limits.LargeBytes = dir+"/"+cfg.Name, 1, smallNodeLargeBytes
@@ -30,11 +30,13 @@ func (c *cluster) startApart(budgets, count, size int) (gets string) {
 	}
 	time.Sleep(10 * time.Second) // partitions move
 
-	for _, key := range numbered("value/", count) {
+	for i := range count {
+		key := c.keyAt(abc[i%len(abc)], fmt.Sprint("value/", i, "/"))
 		c.send("b", "PUT", "/db/"+key, strings.Repeat("v", size))
+		keys = append(keys, key)
 		gets += getLine(key) + "\n"
 	}
-	return gets
+	return keys, gets
 }
 
 // separateNodes gives the nodes a round trip, during which each of their connections carries window bytes.
@@ -50,7 +52,7 @@ func (c *cluster) separateNodes(roundTrip time.Duration, window int) {
 	}
 }
 
-// timedCalls runs concurrent calls at b, and records how they end.
+// timedCalls records how concurrent calls end.
 type timedCalls struct {
 	sync.WaitGroup
 	mu            sync.Mutex
@@ -95,7 +97,7 @@ func TestOpenLoopOfBatchesRecoversFromBurstWhileValuesGrow(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		const roundTrip, batchesPerSecond = 70 * time.Millisecond, 60
 		count, size := soak.Size(40, 100), soak.Size(3000, 12_000)
-		gets := c.startApart(soak.Size(2<<20, 0), count, size)
+		keys, gets := c.startApart(soak.Size(2<<20, 0), count, size)
 		c.separateNodes(roundTrip, 4<<20)
 
 		var puts sync.WaitGroup
@@ -103,7 +105,7 @@ func TestOpenLoopOfBatchesRecoversFromBurstWhileValuesGrow(t *testing.T) {
 		arrive := func(calls *timedCalls, seconds int) {
 			for range seconds * batchesPerSecond {
 				written++
-				path, value := fmt.Sprint("/db/value/", 1+written%count), strings.Repeat("v", size+written/count+1)
+				path, value := "/db/"+keys[written%count], strings.Repeat("v", size+written/count+1)
 				puts.Go(func() { c.client("a").Do("PUT", path, []byte(value)) })
 				calls.startBatch(c, gets)
 				time.Sleep(time.Second / batchesPerSecond)
@@ -159,13 +161,13 @@ func TestGetDoesNotWaitBehindLargeRepliesToTransactions(t *testing.T) {
 func TestBurstOfBatchesWithGetsAndWriteTakesFewRoundTrips(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		const roundTrip = 200 * time.Millisecond
-		gets := c.startApart(0, 80, 6000)
+		_, gets := c.startApart(0, 80, 6000)
 		c.separateNodes(roundTrip, 2<<20)
 
 		var batches timedCalls
-		for i := range 44 {
+		for i := range 60 { // more than the primaries' shares for b
 			batches.startBatch(c, gets+addLine(fmt.Sprint("count/", i), 1)+"\n")
 		}
-		batches.expectSuccessWithin(t, 5*roundTrip)
+		batches.expectSuccessWithin(t, 8*roundTrip)
 	})
 }
