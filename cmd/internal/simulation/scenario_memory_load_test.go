@@ -171,3 +171,40 @@ func TestBurstOfBatchesWithGetsAndWriteTakesFewRoundTrips(t *testing.T) {
 		batches.expectSuccessWithin(t, 8*roundTrip)
 	})
 }
+
+// If one primary leaves values out, the batch must not read the other primary's values again. That would double the load on
+// the other link until its primary is short of memory in turn, and the backlog would never drain.
+func TestOpenLoopOfBatchesWithWriteRecoversFromBurstOnBusyLinks(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		const roundTrip, batchesPerSecond = 10 * time.Millisecond, 38 // about 85% of each link
+		c.start("b", func(cfg *Config) { cfg.Replicas = 1 })
+		gets := ""
+		for _, primary := range []string{"a", "c"} {
+			c.start(primary, withBudgets(2<<20))
+			c.join(primary, "b")
+		}
+		time.Sleep(10 * time.Second) // partitions move
+		for i := range 14 {
+			key := c.keyAt([]string{"a", "c"}[i%2], fmt.Sprint("value/", i, "/"))
+			c.send("b", "PUT", "/db/"+key, strings.Repeat("v", 40_000))
+			gets += getLine(key) + "\n"
+		}
+		c.separateNodes(roundTrip, 64<<10) // about 100 Mbit/s
+
+		var during, after timedCalls
+		started := 0
+		start := func(calls *timedCalls, count int, pause time.Duration) {
+			for range count {
+				started++
+				calls.startBatch(c, addLine(fmt.Sprint("count/", started), 1)+"\n"+gets)
+				time.Sleep(pause)
+			}
+		}
+		start(&during, 25, 0)
+		start(&during, 5*batchesPerSecond, time.Second/batchesPerSecond)
+		start(&after, batchesPerSecond/2, time.Second/batchesPerSecond)
+
+		during.expectSuccessWithin(t, 2*time.Second)
+		after.expectSuccessWithin(t, 10*roundTrip)
+	})
+}
