@@ -73,3 +73,22 @@ func TestKeyBudgetQueuesNoLongerThanTimeout(t *testing.T) {
 		}
 	})
 }
+
+// A request for a hot key first takes a place in the backlog, and may then time out because other keys hold all slots.
+func TestKeyBudgetReleasesPlaceInBacklogIfNoSlotIsFree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := admission.NewKeyBudget(8)
+		hot := func(int) []string { return []string{"hot"} }
+		holds := fill(t, b, func(i int) []string { return []string{fmt.Sprint(i / 2)} })
+		if _, err := b.Admit(t.Context(), []string{"0"}); err == nil {
+			t.Fatal("got a slot beyond the limit")
+		}
+		for _, h := range holds {
+			h.Release()
+		}
+
+		if got := len(fill(t, b, hot)); got != 8 {
+			t.Errorf("a hot key got %d slots after a rejection, want 8", got)
+		}
+	})
+}
