@@ -219,7 +219,31 @@ func TestJoinInterruptedByCrashResumesAfterRestart(t *testing.T) {
 	})
 }
 
-// The entry that adds the joiner waits in the leader's log, and commits once the quorum is back.
+// failJoinThatIsAddedLate makes the join of x fail with 503, and waits until the cluster of a and b has added x
+// nevertheless. The entry that adds x waits in the leader's log, and commits once the quorum is back.
+func (c *cluster) failJoinThatIsAddedLate() {
+	c.t.Helper()
+	leader, follower := c.withRole(true, []string{"a", "b"})
+	before, _ := c.node(leader).Ring().PeerNamed("x")
+	var once sync.Once
+	heal, x := func() {}, c.node("x")
+	c.net.onSend(func(from string) {
+		if from == "x:1" && x.State().Get().Join != nil { // x is about to send Add
+			once.Do(func() { heal = c.net.partition(leader+":1", follower[0]+":1") })
+		}
+	})
+
+	_, err := c.tryJoin("x", leader)
+	errIs(c.t, err, partition.ErrUnavailable)
+	heal()
+	c.eventually(time.Minute, "added late", func() error {
+		if p, ok := c.node(leader).Ring().PeerNamed("x"); !ok || p.ID == before.ID {
+			return errors.New("the map does not list the new ID of x")
+		}
+		return nil
+	})
+}
+
 func TestJoinThatFailedIsNotCompletedWhenClusterAddsNodeLate(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, memoryDir(t), "a", "b", "x")
@@ -227,29 +251,13 @@ func TestJoinThatFailedIsNotCompletedWhenClusterAddsNodeLate(t *testing.T) {
 		c.put("a", "k", "of the cluster")
 		time.Sleep(longRunning)
 		c.put("x", "k", "of x")
-		leader, follower := c.withRole(true, []string{"a", "b"})
 
-		var once sync.Once
-		heal := func() {}
-		x := c.node("x")
-		c.net.onSend(func(from string) {
-			if from == "x:1" && x.State().Get().Join != nil { // x is about to send Add
-				once.Do(func() { heal = c.net.partition(leader+":1", follower[0]+":1") })
-			}
-		})
-		_, err := c.tryJoin("x", leader)
-		errIs(t, err, partition.ErrUnavailable)
-		heal()
-		c.eventually(time.Minute, "added late", func() error {
-			if _, ok := c.node(leader).Ring().PeerNamed("x"); !ok {
-				return errors.New("the map does not list x")
-			}
-			return nil
-		})
-
-		time.Sleep(10 * time.Second)
-		c.expectPeers("x")
-		c.expect("k", "of the cluster", "a")
+		for _, step := range []func(){c.failJoinThatIsAddedLate, c.failJoinThatIsAddedLate, func() { m.restartGracefully("x") }} {
+			step()
+			time.Sleep(10 * time.Second)
+			c.expectPeers("x")
+			c.expect("k", "of the cluster", "a")
+		}
 
 		c.join("x", "a")
 		m.expectCluster(map[string]string{"k": "of x"}, "a", "b", "x")
