@@ -241,7 +241,7 @@ func TestStalledLargeFrameTimesOut(t *testing.T) {
 
 		two := serveNode(t, b, network.Listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.Dial })
 		const longest = (3 + size/(64<<10)) * time.Second
-		for len(ch) == 0 { // node two times out now and then, because node one does not read
+		for len(ch) == 0 && time.Since(start) < 2*longest { // node two times out now and then, because node one does not read
 			two.Send(1, partition.Bulk, make([]byte, 1<<20))
 			time.Sleep(time.Second)
 		}
