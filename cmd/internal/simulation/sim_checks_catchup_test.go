@@ -22,6 +22,11 @@ type replicaOf struct {
 func (v *invariants) prepareCatchUpCheck(members []string) (check func() int) {
 	c := v.load.c
 	before := c.slotsWithEntries(members)
+	v.load.spawn(func() {
+		for v.world.hasPlainReads() && hasPlainLoad(v.world) && v.load.sleep(workInterval) {
+			v.noteOverflowingLogs()
+		}
+	})
 
 	return func() (checked int) {
 		if v.mayNeedSnapshots() {
@@ -45,6 +50,23 @@ func (v *invariants) prepareCatchUpCheck(members []string) (check func() int) {
 		}
 		return checked
 	}
+}
+
+// noteOverflowingLogs exempts the partitions whose compacted log is about to be discarded. So many of their keys have
+// changed that the store prefers a snapshot by design; see compacted_log.go in package storage.
+func (v *invariants) noteOverflowingLogs() {
+	const minCompactedLimit = 16 << 10
+
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.forEachOpenStore(func(n *Node) {
+		replicas, _ := n.Store().Replicas(n.Membership().Record.Generation) // checkStore reports errors
+		for _, r := range replicas {
+			if r.Position.Compacted.Bytes > minCompactedLimit {
+				v.mayNeedSnapshot[r.Partition] = true
+			}
+		}
+	})
 }
 
 // justifiesSnapshot reports whether a replica may need a snapshot after this change to its partition. There are two

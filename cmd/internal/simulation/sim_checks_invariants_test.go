@@ -152,14 +152,20 @@ func (v *invariants) checkStoredLocked(sums map[string]int) {
 		return
 	}
 
-	v.machines.mu.Lock() // keeps faults from closing a store during the check
-	defer v.machines.mu.Unlock()
-	for _, n := range v.load.runningMembers() {
-		if n.Context().Err() != nil || v.machines.down[n.Name()] {
-			continue
-		}
+	v.forEachOpenStore(func(n *Node) {
 		if err := checkStore(n, v.latest, sums); err != nil {
 			t.Errorf("check of replicas: %s at %v: %v", n.Name(), v.timeline.now(), err)
+		}
+	})
+}
+
+// forEachOpenStore calls f for each running member, and keeps faults from closing its store meanwhile.
+func (v *invariants) forEachOpenStore(f func(*Node)) {
+	v.machines.mu.Lock()
+	defer v.machines.mu.Unlock()
+	for _, n := range v.load.runningMembers() {
+		if n.Context().Err() == nil && !v.machines.down[n.Name()] {
+			f(n)
 		}
 	}
 }
