@@ -23,7 +23,7 @@ func (v *invariants) prepareCatchUpCheck(members []string) (check func() int) {
 	c := v.load.c
 	before := c.slotsWithEntries(members)
 	v.load.spawn(func() {
-		for v.world.hasPlainReads() && hasPlainLoad(v.world) && v.load.sleep(workInterval) {
+		for !v.world.coldReads && hasPlainLoad(v.world) && v.load.sleep(workInterval) {
 			v.noteOverflowingLogs()
 		}
 	})
@@ -60,7 +60,7 @@ func (v *invariants) noteOverflowingLogs() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.forEachOpenStore(func(n *Node) {
-		replicas, _ := n.Store().Replicas(n.Membership().Record.Generation) // checkStore reports errors
+		replicas, _ := n.Store().Replicas(n.Membership().Record.Generation) // other checks report errors
 		for _, r := range replicas {
 			if r.Position.Compacted.Bytes > minCompactedLimit {
 				v.mayNeedSnapshot[r.Partition] = true
