@@ -300,8 +300,8 @@ func (h *churn) pauseMember() bool {
 	h.f.machines.reserve([]string{victim}) // a restart would end the pause
 	defer h.f.machines.release(victim)
 	h.pauses++
-	defer h.f.timeline.outage("paused", victim)()
-	h.c.pauseWithAddInBacklog(victim, other, fmt.Sprint("paused/", h.pauses), over)
+	resumed := h.f.timeline.outage("paused", victim)
+	h.c.pauseWithAddInBacklog(victim, other, fmt.Sprint("paused/", h.pauses), over, resumed)
 	return true
 }
 

@@ -118,8 +118,8 @@ func (a keyedAdd) sendTo(c *cluster, name string) int {
 
 // pauseWithAddInBacklog pauses victim like a virtual machine whose clock is corrected on resume. It simulates an add
 // that waits in the victim's listen backlog while the client retries on another member. The add must not be applied
-// twice. failedOver is called once the victim's partitions have failed over.
-func (c *cluster) pauseWithAddInBacklog(victim, other, counter string, failedOver func()) {
+// twice. failedOver is called once the victim's partitions have failed over, and resumed once it runs again.
+func (c *cluster) pauseWithAddInBacklog(victim, other, counter string, failedOver, resumed func()) {
 	c.t.Helper()
 	add, id := newKeyedAdd(counter, ""), c.node(victim).Membership().Record.Node
 	defer c.holdClockBack(victim)()
@@ -136,6 +136,7 @@ func (c *cluster) pauseWithAddInBacklog(victim, other, counter string, failedOve
 	failedOver()
 	c.stopWallClock(victim, pauseLength)
 	heal()
+	resumed()
 	if err := add.connect(c, victim); err != nil {
 		c.t.Fatal(err)
 	}
