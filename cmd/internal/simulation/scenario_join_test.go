@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"testing"
@@ -252,14 +253,72 @@ func TestJoinThatFailedIsNotCompletedWhenClusterAddsNodeLate(t *testing.T) {
 		time.Sleep(longRunning)
 		c.put("x", "k", "of x")
 
-		for _, step := range []func(){c.failJoinThatIsAddedLate, c.failJoinThatIsAddedLate, func() { m.restartGracefully("x") }} {
-			step()
-			time.Sleep(10 * time.Second)
+		for _, whileListed := range []func(){func() {}, c.failJoinThatIsAddedLate, func() { m.restartGracefully("x") }} {
+			c.failJoinThatIsAddedLate()
+			whileListed()
+			time.Sleep(20 * time.Second)
 			c.expectPeers("x")
+			c.expectPeers("a", "b")
 			c.expect("k", "of the cluster", "a")
 		}
 
 		c.join("x", "a")
 		m.expectCluster(map[string]string{"k": "of x"}, "a", "b", "x")
 	})
+}
+
+// The link can fail after the leader has heard from the joiner, but before the joiner has learned that it was added. The
+// leader cannot tell such a node from a member that is down.
+func TestClusterRemovesJoinerThatGaveUpAfterItsLinkFailed(t *testing.T) {
+	t.Parallel()
+	failed := 0
+	for delay := 85 * time.Millisecond; delay <= 205*time.Millisecond; delay += 30 * time.Millisecond {
+		t.Run(delay.String(), func(t *testing.T) {
+			runSim(t, func(c *cluster) {
+				if err := c.joinWhileLinkFails(delay); err == nil || errors.Is(err, partition.ErrUnknown) {
+					c.expectPeers("a", "b", "x")
+					return
+				}
+				failed++
+				c.expectPeers("x")
+				c.expectPeers("a", "b")
+			})
+		})
+	}
+	if failed == 0 {
+		t.Error("every join went on, want at least one to fail")
+	}
+}
+
+// joinWhileLinkFails joins x to a and b over a slow link, which fails for 40 s at the given delay after x has sent Add. It
+// returns the outcome of the join, once the link has been back for 20 s.
+func (c *cluster) joinWhileLinkFails(delay time.Duration) error {
+	c.net.transit = func(r route, _ *rand.Rand) time.Duration {
+		if r.from == "x:1" || r.to == "x:1" {
+			return 20 * time.Millisecond
+		}
+		return 0
+	}
+	startMachines(c, memoryDir(c.t), "a", "b", "x")
+	c.join("b", "a")
+	time.Sleep(longRunning)
+
+	x, healed := c.node("x"), make(chan struct{})
+	failLink := sync.OnceFunc(func() {
+		time.AfterFunc(delay, func() {
+			defer close(healed)
+			defer c.cutOff("x", "a", "b")()
+			time.Sleep(40 * time.Second)
+		})
+	})
+	c.net.onSend(func(from string) {
+		if from == "x:1" && x.State().Get().Join != nil {
+			failLink()
+		}
+	})
+
+	_, err := c.tryJoin("x", "a")
+	<-healed
+	time.Sleep(20 * time.Second)
+	return err
 }
