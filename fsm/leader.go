@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -74,8 +75,8 @@ func (r *Raft) lastReply(id partition.NodeID) (at time.Time, lastLog uint64) {
 	return r.raft.LastReply(serverID(id))
 }
 
-// reconcileVoters takes one step towards the Raft configuration that the map requires, and reports whether a step was
-// needed. It does not wait for Raft's futures, because some never complete when Raft shuts down. Instead, the next call
+// reconcileVoters takes one step towards the Raft configuration that the map requires, and reports whether it has
+// taken one. It does not wait for Raft's futures, because some never complete when Raft shuts down. Instead, the next call
 // sees the result in the configuration.
 func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool {
 	now := time.Now()
@@ -122,6 +123,7 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		defer cancel()
 		if err := r.handOver(ctx); err != nil {
 			r.log.Warn("cannot hand over the Raft leadership", "error", err)
+			return !errors.Is(err, ErrNoSuccessor) // the successors may be dead, and only this node can mark them down
 		}
 	}
 	return true
