@@ -10,8 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/tests/harness"
 )
 
 func TestJoinLeavesCurrentClusterFirst(t *testing.T) {
@@ -321,4 +323,45 @@ func (c *cluster) joinWhileLinkFails(delay time.Duration) error {
 	<-healed
 	time.Sleep(20 * time.Second)
 	return err
+}
+
+func TestClusterRemovesFailedJoinerThatHasJoinedAnotherCluster(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startAll("a", "b", "x", "y")
+		c.join("b", "a")
+		time.Sleep(longRunning)
+
+		c.failJoinThatIsAddedLate()
+		c.join("x", "y")
+		time.Sleep(20 * time.Second)
+		c.expectPeers("x", "y")
+		c.expectPeers("a", "b")
+	})
+}
+
+// A failed joiner cannot be removed while all other peers are leaving or down. Each refusal costs a Raft entry.
+func TestRefusedRemovalOfFailedJoinerIsRetriedSlowly(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startAll("a", "b", "c", "x")
+		c.join("b", "a")
+		time.Sleep(longRunning)
+
+		c.failJoinThatIsAddedLate()
+		reconnect := c.cutOff("x", "a", "b", "c")
+		c.join("c", "a")
+		c.cutOff("c", "a", "b")
+		raft := c.node("a").Membership().Raft
+		for _, name := range []string{"a", "b"} {
+			harness.Must(t, raft.Propose(c.ctx, &fsm.RemovePeer{ID: c.node(name).Membership().Record.Node}))
+		}
+		time.Sleep(10 * time.Second)
+		reconnect()
+		time.Sleep(20 * time.Second)
+
+		before := raft.Status().LastIndex
+		time.Sleep(time.Minute)
+		if entries := raft.Status().LastIndex - before; entries == 0 || entries > 10 {
+			t.Errorf("Raft entries in a minute: got %d, want 1 to 10", entries)
+		}
+	})
 }
