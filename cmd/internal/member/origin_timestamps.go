@@ -2,6 +2,7 @@ package member
 
 import (
 	"slices"
+	"sync"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
@@ -72,4 +73,15 @@ func (mb *Member) PrepareRejoin(m *partition.Map) error {
 		}
 		return countLive(health.View{Map: m}, row) == 0 && slices.Contains(row.InSync, b.Node)
 	})
+}
+
+// runOnce is sync.OnceValue for a function that uses the disk. Concurrent callers wait on a channel, because a goroutine
+// blocked in sync.Once would keep simulated time from advancing in tests.
+func runOnce(f func() error) func() error {
+	once, turn := sync.OnceValue(f), make(chan struct{}, 1)
+	return func() error {
+		turn <- struct{}{}
+		defer func() { <-turn }()
+		return once()
+	}
 }
