@@ -17,7 +17,7 @@ type Record struct {
 	Index uint64         // the index of the last entry
 	Term  uint64         // the Raft term of the last entry
 
-	FormerPeers int // how many peers the cluster has dropped
+	FormerPeers []partition.NodeID // the peers that the cluster has dropped
 }
 
 // Inspect replays this node's Raft directory, and works after Close too. It applies all entries, because Raft does not
@@ -87,6 +87,6 @@ func replay(s *raftfix.Store, visit func(index uint64, m *partition.Map)) (r Rec
 	}
 
 	r.Map = state.Map
-	r.FormerPeers = len(state.Gone)
+	r.FormerPeers = state.Gone
 	return r, nil
 }

@@ -63,6 +63,8 @@ type raftNode interface {
 	Map() *partition.Map
 	Leader() (partition.NodeID, bool)
 	Status() fsm.Status
+	IsFormerPeer(partition.NodeID) bool
+	Ask(ctx context.Context, node, about partition.NodeID) (fsm.Membership, error)
 	WaitUntil(ctx context.Context, holds func() bool) error
 }
 
@@ -151,7 +153,7 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 	voters := q.raft.Status().Voters
 	responding := len(voters)
 	for _, id := range voters {
-		if l.isMissing(id) {
+		if l.isMissing(id) || slices.Contains(call.departed, id) {
 			responding--
 		}
 	}
