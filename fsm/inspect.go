@@ -17,7 +17,7 @@ type Record struct {
 	Index uint64         // the index of the last entry
 	Term  uint64         // the Raft term of the last entry
 
-	FormerPeers []partition.NodeID // the peers that the cluster has dropped
+	FormerPeers int // how many peers the cluster has dropped
 }
 
 // Inspect replays this node's Raft directory, and works after Close too. It applies all entries, because Raft does not
@@ -43,10 +43,19 @@ func InspectDirectory(dir string, cluster partition.ClusterID, self partition.No
 	return record, errors.Join(err, s.Close())
 }
 
-func inspect(s *raftfix.Store) (Record, error) { return replay(s, func(uint64, *partition.Map) {}) }
+func inspect(s *raftfix.Store) (Record, error) {
+	r, err := replay(s, func(uint64, *partition.Map) {})
+	return r.Record, err
+}
+
+// replayed is the result of replay.
+type replayed struct {
+	Record
+	gone []partition.NodeID // the peers that the cluster has dropped
+}
 
 // replay applies the stored log to the stored snapshot. It calls visit with the snapshot's map, and after each command.
-func replay(s *raftfix.Store, visit func(index uint64, m *partition.Map)) (r Record, err error) {
+func replay(s *raftfix.Store, visit func(index uint64, m *partition.Map)) (r replayed, err error) {
 	state := &State{}
 	list, err := s.List()
 	if err != nil {
@@ -87,6 +96,6 @@ func replay(s *raftfix.Store, visit func(index uint64, m *partition.Map)) (r Rec
 	}
 
 	r.Map = state.Map
-	r.FormerPeers = state.Gone
+	r.FormerPeers, r.gone = len(state.Gone), state.Gone
 	return r, nil
 }

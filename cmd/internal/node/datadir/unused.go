@@ -24,7 +24,7 @@ func UnusedSettings(dataDir string, store *storage.Store, s State) (_ partition.
 	if err != nil || raft.Map == nil {
 		return partition.Settings{}, false
 	}
-	return raft.Map.Settings, len(raft.Map.Peers) == 1 && len(raft.FormerPeers) == 0
+	return raft.Map.Settings, len(raft.Map.Peers) == 1 && raft.FormerPeers == 0
 }
 
 // mayHaveEntries reports whether any replica was ever written to, or is too corrupt to tell.
