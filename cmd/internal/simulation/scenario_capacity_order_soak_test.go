@@ -97,6 +97,8 @@ func TestFewerReplicasRestoreWritesWhenNodesFillUpAfterOneLoss(t *testing.T) {
 		_, err := c.node("a").Configure(c.ctx, admin.SettingsChange{Replicas: 3})
 		expectWords(t, err, "3 replicas do not fit")
 		c.startSized("e", 3*testDisk)
+		c.startSized("f", 3*testDisk) // three replicas of these data do not fit on four nodes
+		time.Sleep(12 * time.Second)  // until the store's estimates are exact
 		c.configure("a", admin.SettingsChange{Replicas: 3})
 		c.awaitStatus("all keys can be read and written[")
 		c.expectFilled(keys)
