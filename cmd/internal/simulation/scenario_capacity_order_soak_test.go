@@ -4,6 +4,7 @@ package simulation
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -42,6 +43,20 @@ func (c *cluster) expectFilled(keys []string) {
 	}
 }
 
+// countInSyncOn counts the partitions that have a replica in sync on each of the nodes.
+func (c *cluster) countInSyncOn(names ...string) (count int) {
+	m := c.node("a").Ring()
+	for _, row := range m.Table {
+		if !slices.ContainsFunc(names, func(name string) bool {
+			p, _ := m.PeerNamed(name)
+			return !slices.Contains(row.InSync, p.ID)
+		}) {
+			count++
+		}
+	}
+	return count
+}
+
 func TestWritesReturnAfterTwoOfFiveWellFilledNodesCrash(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		keys := c.startFilled(166, make([]string, 5)...)
@@ -60,7 +75,13 @@ func TestFewerReplicasAreOfferedAfterZoneAndNodeAreLostOnlyIfTheyFit(t *testing.
 			c.crash("e")
 			c.crash("f")
 			time.Sleep(2 * time.Minute)
-			c.crash("d")
+			// Writes stop only if more than 23 partitions keep three replicas, and so take the space that others need. About
+			// 64 have replicas on both a and b, and chance decides how c and d share their third replicas.
+			victim := "d"
+			if c.countInSyncOn("a", "b", "c") < c.countInSyncOn("a", "b", "d") {
+				victim = "c"
+			}
+			c.crash(victim)
 			time.Sleep(time.Minute)
 			s := c.awaitStatus("no writes until another replica is in sync")
 			if offered := strings.Contains(fmt.Sprint(s.Reasons), "dht config replicas 2"); offered != fits {
