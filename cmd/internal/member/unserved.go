@@ -94,12 +94,17 @@ func (q *Quorum) Problem() string {
 // describeSoleHolders returns the advice for data that only these unreachable peers have.
 func describeSoleHolders(m *partition.Map, ids []partition.NodeID, data string) string {
 	holders := slices.DeleteFunc(slices.Clone(m.Peers), func(p partition.Peer) bool { return !slices.Contains(ids, p.ID) })
+	giveUp := "give up"
+	if m.ActivePeers() == 0 { // dht forget is refused
+		giveUp = "cancel another node's leave, and give up"
+	}
+
 	if len(holders) == 1 {
 		return fmt.Sprintf("only %s has %s, and it does not respond: start it again; "+
-			"if its data is permanently lost and it is not running anywhere, give up its latest writes: dht forget --lose-data %s",
-			formatPeers(holders), data, shell.Operand(holders[0].Name))
+			"if its data is permanently lost and it is not running anywhere, %s its latest writes: dht forget --lose-data %s",
+			formatPeers(holders), data, giveUp, shell.Operand(holders[0].Name))
 	}
 	return fmt.Sprintf("only %s have %s, and they do not respond: start them again; "+
 		"if their data is permanently lost and they are not running anywhere, "+
-		"give up their latest writes with dht forget --lose-data NAME for each node", formatPeers(holders), data)
+		"%s their latest writes with dht forget --lose-data NAME for each node", formatPeers(holders), data, giveUp)
 }
