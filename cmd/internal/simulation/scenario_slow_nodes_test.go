@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strings"
@@ -229,9 +230,13 @@ func TestUnconfirmedSlownessReportOnlyAddsStatusNote(t *testing.T) {
 		c.startCluster(names...)
 		time.Sleep(longRunning)
 
-		c.net.delay("b:1", "a:1", 400*time.Millisecond)
-		c.net.delay("b:1", "c:1", 120*time.Millisecond)
-		c.net.delay("a:1", "c:1", 30*time.Millisecond)
+		// The latencies are fixed. Random ones can differ enough for a few rounds, and b then reports a too.
+		latencies := map[route]time.Duration{
+			{"b:1", "a:1"}: 200 * time.Millisecond, {"b:1", "c:1"}: 60 * time.Millisecond, {"a:1", "c:1"}: 15 * time.Millisecond,
+		}
+		c.net.mu.Lock()
+		c.net.transit = func(r route, _ *rand.Rand) time.Duration { return latencies[r] }
+		c.net.mu.Unlock()
 		time.Sleep(bypassedWithin)
 
 		for _, name := range names {
