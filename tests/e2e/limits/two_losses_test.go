@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -145,8 +146,8 @@ func TestStatusDoesNotOfferTwoReplicasThatDoNotFit(t *testing.T) {
 	}
 }
 
-// loseZoneAndNode fills six nodes to that share of their space, kills a zone, waits for the repair, and kills peer4.
-// The repair reserve is as thin as that of a large disk.
+// loseZoneAndNode fills six nodes to that share of their space, kills a zone, waits for the repair, and kills a node
+// of zone b. The repair reserve is as thin as that of a large disk.
 func loseZoneAndNode(t *testing.T, share float64) ([]*harness.Node, harness.Pairs) {
 	nodes := startInMemory(t, []string{"a", "a", "b", "b", "c", "c"}, "--repair-reserve", "2MiB")
 	pairs := fillEvenly(t, nodes, 8000, share*lossSpace)
@@ -165,8 +166,31 @@ func loseZoneAndNode(t *testing.T, share float64) ([]*harness.Node, harness.Pair
 		}
 		return err
 	}))
-	nodes[3].Kill()
+	pickSecondLoss(t, nodes).Kill()
 	return nodes, pairs
+}
+
+// pickSecondLoss returns the node of zone b that has fewer partitions in common with both nodes of zone a. The other
+// node's partitions then keep three replicas, and so take the space that the repair needs. Chance decides how the two
+// nodes share these partitions, and if too few keep three replicas, writes return without help.
+func pickSecondLoss(t *testing.T, nodes []*harness.Node) *harness.Node {
+	ring, err := nodes[0].Ring()
+	must(t, err)
+	names, partitionsOn := ring.Names(), make(map[string]int)
+	for _, row := range ring.Table {
+		var holders []string
+		for _, id := range row.InSync {
+			holders = append(holders, names[id])
+		}
+		slices.Sort(holders)
+		partitionsOn[strings.Join(holders, " ")]++
+	}
+
+	t.Logf("partitions by their replicas: %v", partitionsOn)
+	if partitionsOn["peer1 peer2 peer3"] < partitionsOn["peer1 peer2 peer4"] {
+		return nodes[2]
+	}
+	return nodes[3]
 }
 
 // awaitQuietMap waits until the map has not changed for longer than a node waits before it raises its replica limit.
