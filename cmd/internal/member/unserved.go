@@ -96,7 +96,7 @@ func describeSoleHolders(m *partition.Map, ids []partition.NodeID, data string) 
 	holders := slices.DeleteFunc(slices.Clone(m.Peers), func(p partition.Peer) bool { return !slices.Contains(ids, p.ID) })
 	giveUp := "give up"
 	if m.ActivePeers() == 0 { // dht forget is refused
-		giveUp = "cancel another node's leave, and give up"
+		giveUp = "cancel a running node's leave (dht leave --cancel NAME), then give up"
 	}
 
 	if len(holders) == 1 {
