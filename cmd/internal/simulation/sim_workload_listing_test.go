@@ -1,10 +1,10 @@
 package simulation
 
 import (
-	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"math/rand/v2"
 	"net/url"
@@ -262,25 +262,42 @@ func (names *listedNames) UnmarshalJSON(array []byte) error {
 	return nil
 }
 
+// listedCursor is the key at which a page ends. A key that is not UTF-8 arrives encoded; see cursorMark in package httpapi.
+type listedCursor string
+
+func (key *listedCursor) UnmarshalText(text []byte) error {
+	encoded, isEncoded := strings.CutPrefix(string(text), "\uFDD0")
+	if !isEncoded {
+		*key = listedCursor(text)
+		return nil
+	}
+
+	withChecksum, err := base64.RawURLEncoding.DecodeString(encoded)
+	if err != nil || len(withChecksum) < crc32.Size {
+		return fmt.Errorf("invalid cursor %q", text)
+	}
+	*key = listedCursor(withChecksum[:len(withChecksum)-crc32.Size])
+	return nil
+}
+
 // checkPageLocked checks a page against the model. If the page reveals the outcome of an uncertain write, the model is
 // updated, so later listings must agree.
 func (t *listingWorkload) checkPageLocked(q treeQuery, body string, allowed map[string]bool, before map[string]keyState) error {
 	var page struct {
 		Keys, Prefixes listedNames
-		Next64         []byte
-		Next           string
+		Next           listedCursor
 	}
 	if err := json.Unmarshal([]byte(body), &page); err != nil {
 		return err
 	}
-	page.Next = cmp.Or(string(page.Next64), page.Next)
+	next := string(page.Next)
 
 	isSorted := slices.IsSortedFunc(page.Keys, q.compare) && slices.IsSortedFunc(page.Prefixes, q.compare)
 	if !isSorted || len(page.Keys)+len(page.Prefixes) > q.limit {
 		return fmt.Errorf("want at most %d items, in order", q.limit)
 	}
 
-	isCovered := func(item string) bool { return page.Next == "" || q.compare(item, page.Next) <= 0 }
+	isCovered := func(item string) bool { return next == "" || q.compare(item, next) <= 0 }
 	for _, item := range slices.Concat(page.Keys, page.Prefixes) {
 		if _, ok := allowed[item]; !ok || !isCovered(item) {
 			return fmt.Errorf("it must not have %q", item)
@@ -293,7 +310,7 @@ func (t *listingWorkload) checkPageLocked(q treeQuery, body string, allowed map[
 	}
 
 	for item, isRequired := range allowed {
-		endsInside := item != page.Next && item == q.itemOf(page.Next) // the next page has the rest of that folder
+		endsInside := item != next && item == q.itemOf(next) // the next page has the rest of that folder
 		switch {
 		case !isCovered(item) || endsInside:
 		case isRequired:
