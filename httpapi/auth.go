@@ -33,7 +33,8 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/dht/config":   {kv.AnyToken, kv.Membership},   // GET needs only a token, because /dht/ring also shows the settings
 	"/dht/forget":   {kv.Membership, kv.Membership},
 	"/dht/recover":  {kv.Membership, kv.Membership},
-	"/dht/backup":   {kv.ReadKeys, kv.ReadKeys}, // the permission must cover all keys; see kv.Service.Cuts
+	"/dht/backup":   {kv.ReadKeys, kv.ReadKeys}, // for the prefix in the query; see kv.Service.Cuts
+	clockRoute:      {kv.AnyToken, kv.AnyToken},
 	lastBackupRoute: {kv.ReadKeys, kv.ReadKeys}, // DELETE requires Membership; see permissionFor
 	PeerPath:        {kv.Public, kv.Public},     // nodes authenticate each other in the transport
 	otherRoute:      {kv.Public, kv.Public},     // always an error
