@@ -30,7 +30,7 @@ func TestUnknownVariablesGetWarning(t *testing.T) {
 		{"serve", "DHT_TOKENS_FILE=hidden", "DHT_TOKENS?"},
 		{"serve", "DHT_data_dir=hidden", "DHT_DATA_DIR?"},
 		{"serve", "DHT_WALLPAPER=hidden", "DHT_WALLPAPER is unknown, and has no effect\n"},
-		{"serve", "DHT_DATADIR= DHTX=1 DHT_ADDR=a:1 DHT_TOKEN=t DHT_CA=f DHT_STALL=1s DHT_LOG_FORMAT=text DHT_LOCK_TOKEN=7", ""},
+		{"serve", "DHT_DATADIR= DHTX=1 DHT_ADDR=a:1 DHT_TOKEN=t DHT_CA=f DHT_LOG_FORMAT=text DHT_LOCK_TOKEN=7", ""},
 		{"serve", "DHT_SERVICE_HOST=10.96.0.1 DHT_SERVICE_PORT=9876 DHT_SERVICE_PORT_HTTP=9876 DHT_PORT=tcp://10.96.0.1:9876 " +
 			"DHT_PORT_9876_TCP=tcp://10.96.0.1:9876 DHT_PORT_9876_TCP_ADDR=10.96.0.1 " +
 			"DHT_PEERS_SERVICE_HOST=10.96.0.2 DHT_PEERS_PORT=tcp://10.96.0.2:9876 DHT_PEERS_PORT_9876_TCP_PROTO=tcp", ""},
