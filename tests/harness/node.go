@@ -159,11 +159,25 @@ func (n *Node) Launch(port int, extraArgs ...string) {
 	}
 
 	line := slices.Concat(n.spec.Prefix, []string{cmp.Or(n.spec.Program, program)}, args, n.spec.Args, extraArgs)
-	p, err := n.spec.Start(line, n.spec.Env, cmp.Or(n.spec.Output, n.log))
+	env := n.spec.Env
+	if needsInMemoryFlag(line) {
+		env = append(slices.Clone(env), "DHT_IN_MEMORY=true") // earlier releases would reject the flag
+	}
+
+	p, err := n.spec.Start(line, env, cmp.Or(n.spec.Output, n.log))
 	if err != nil {
 		n.t.Fatalf("start %s: %v", n.Name, err)
 	}
 	n.process = p
+}
+
+// needsInMemoryFlag reports whether dht serve may refuse a command line unless it gets --in-memory. Other nodes do not
+// get that flag, so that the tests of the original contract start theirs with only a name and a port.
+func needsInMemoryFlag(line []string) bool {
+	has := func(flag string) bool {
+		return slices.ContainsFunc(line, func(arg string) bool { return arg == flag || strings.HasPrefix(arg, flag+"=") })
+	}
+	return !has("--data-dir") && (has("--join") || has("--host"))
 }
 
 // pointClientAt prepares the Client for a new process on port. If the port is unchanged it modifies no fields, because

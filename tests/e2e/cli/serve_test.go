@@ -18,17 +18,17 @@ func TestServeBeyondLoopbackRequiresSecretAndTokens(t *testing.T) {
 	t.Parallel()
 	secret := []string{"--secret", "one of the tests"}
 	tokens := []string{"--tokens", harness.NewTokenFile(t).Path}
-	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--host", "0.0.0.0"), "--insecure")
-	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", append(tokens, "--host", "0.0.0.0")...), "all nodes --secret-file")
-	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", append(secret, "--host", "0.0.0.0")...), `"dht token admin >> tokens"`)
-	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", append(append(secret, tokens...), "--host", "0.0.0.0")...), "reach this node")
+	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--in-memory", "--host", "0.0.0.0"), "--insecure")
+	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", append(tokens, "--in-memory", "--host", "0.0.0.0")...), "all nodes --secret-file")
+	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", append(secret, "--in-memory", "--host", "0.0.0.0")...), `"dht token admin >> tokens"`)
+	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", append(append(secret, tokens...), "--in-memory", "--host", "0.0.0.0")...), "reach this node")
 	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--tokens", "no-such-file"), "no-such-file")
-	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--host", "0.0.0.0", "--insecure"), "reach this node")
+	harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--in-memory", "--host", "0.0.0.0", "--insecure"), "reach this node")
 	addresses, err := net.InterfaceAddrs()
 	must(t, err)
 	for _, address := range addresses {
 		if ip, ok := address.(*net.IPNet); ok && ip.IP.IsGlobalUnicast() {
-			harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--host", ip.IP.String()), "--insecure")
+			harness.ExpectCLIError(t, harness.ServeArgs(t, "peer1", "--in-memory", "--host", ip.IP.String()), "--insecure")
 		}
 	}
 }

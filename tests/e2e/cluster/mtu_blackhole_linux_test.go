@@ -18,7 +18,7 @@ set -e
 ip link set lo up
 cd "$1"
 for i in 1 2 3; do
-	"$2" serve --name n$i --host 127.0.0.$i --port 9876 --insecure --join 127.0.0.1:9876 >n$i.log 2>&1 &
+	"$2" serve --name n$i --host 127.0.0.$i --port 9876 --insecure --in-memory --join 127.0.0.1:9876 >n$i.log 2>&1 &
 	nodes="$nodes $!"
 done
 trap 'kill -9 $nodes' EXIT

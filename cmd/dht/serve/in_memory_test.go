@@ -1,0 +1,33 @@
+package serve
+
+import (
+	"strings"
+	"testing"
+
+	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/tests/harness"
+)
+
+func TestServeRefusesUnclearDataLocation(t *testing.T) {
+	contact := harness.DeadAddress(t)
+	for _, c := range []struct{ args, variable, want string }{
+		{"--join " + contact, "", "has --join but no data directory"},
+		{"", "DHT_JOIN=" + contact, "has --join but no data directory"},
+		{"--join " + contact, "DHT_IN_MEMORY=false", "--in-memory"},
+		{"--host 0.0.0.0", "", "has --host 0.0.0.0 but no data directory"},
+		{"--in-memory", "DHT_DATA_DIR=" + t.TempDir(), "contradict"},
+	} {
+		got := dht.Run(t, "", []string{c.variable}, strings.Fields("serve --port 0 "+c.args)...)
+		if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, c.want) {
+			t.Errorf("%s dht serve %s: got %+v, want a usage error with %q", c.variable, c.args, got, c.want)
+		}
+	}
+}
+
+func TestServeRunsInMemoryOnLoopbackOrOnRequest(t *testing.T) {
+	first := dht.StartNode(t, nil, "--name", "peer1", "--host", "127.0.0.1")
+	second := dht.StartNode(t, []string{"DHT_IN_MEMORY=true"}, "--name", "peer2", "--join", first.Address)
+	if got := second.Stdout.String(); !strings.Contains(got, "in memory") {
+		t.Errorf("first line: got %q, want it to say that the data is in memory", got)
+	}
+}
