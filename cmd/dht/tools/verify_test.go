@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/dht/cli"
+	"pipelinedht/cmd/dht/clitest"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/partition/lincheck"
 )
@@ -25,6 +26,23 @@ func TestVerifyDoesNotCountATimedOutCheckAsAViolation(t *testing.T) {
 	v.printVerdictText(&cli.Program{Stdout: &out}, "not linearizable", []lincheck.Violation{{Key: "hard", Unsure: true}, {Key: "stale"}}, nil)
 	if want := fmt.Sprintf("NOT LINEARIZABLE: 1 of %d keys had responses that cannot all be true, such as stale:", verifyKeys); !strings.HasPrefix(out.String(), want) {
 		t.Errorf("got %q, want it to begin with %q", out.String(), want)
+	}
+}
+
+func TestVerifyFailsIfTokenMayNotRead(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("DHT-Served-By", "peer1")
+		if r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/db") {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		new(fakeNode).ServeHTTP(w, r)
+	}))
+	defer server.Close()
+
+	got := clitest.With(Verify).At(server.URL).Run(t, "", "verify", "--time", "100ms")
+	if got.Status != cli.ExitError || got.Stdout != "" || !strings.Contains(got.Stderr, "Forbidden") {
+		t.Errorf("got %+v, want the refused read as the error, and no verdict", got)
 	}
 }
 
