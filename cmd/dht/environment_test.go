@@ -22,13 +22,24 @@ func TestEnvironmentToleratesCRLFAndBOM(t *testing.T) {
 	dht.Run(t, "", []string{"DHT_ADDR=" + n.Address + "\r", "DHT_TIMEOUT= 9s\r"}, "put", "k", "v").Expect(t, "put", cli.ExitOK, "")
 }
 
+func TestServeRefusesMistypedVariableForDataOrTokens(t *testing.T) {
+	for typo, meant := range map[string]string{
+		"DHT_DATADIR": "DHT_DATA_DIR", "DHT_DATA": "DHT_DATA_DIR", "DHT_data_dir": "DHT_DATA_DIR", "DHT_TOKENS_FILE": "DHT_TOKENS",
+	} {
+		t.Run(typo, func(t *testing.T) {
+			t.Setenv(typo, "hidden")
+			got := dht.Run(t, "", []string{typo + "=hidden"}, "serve", "--weight", "0") // the weight ends a node that accepts the variable
+			if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, "rename it to "+meant+",") || strings.Contains(got.Stderr, "hidden") {
+				t.Errorf("got %+v, want a usage error that names %s, but not the value", got, meant)
+			}
+		})
+	}
+}
+
 func TestUnknownVariablesGetWarning(t *testing.T) {
 	for _, c := range []struct{ command, environment, want string }{
-		{"serve", "DHT_DATADIR=hidden", "DHT_DATADIR is unknown, and has no effect: do you mean DHT_DATA_DIR?"},
-		{"serve", "DHT_DATA=hidden", "DHT_DATA_DIR?"},
+		{"serve", "DHT_DATADIR=hidden DHT_DATA_DIR=d", "DHT_DATADIR is unknown, and has no effect: do you mean DHT_DATA_DIR?"},
 		{"serve", "DHT_SECERT=hidden", "DHT_SECRET?"},
-		{"serve", "DHT_TOKENS_FILE=hidden", "DHT_TOKENS?"},
-		{"serve", "DHT_data_dir=hidden", "DHT_DATA_DIR?"},
 		{"serve", "DHT_WALLPAPER=hidden", "DHT_WALLPAPER is unknown, and has no effect\n"},
 		{"serve", "DHT_DATADIR= DHTX=1 DHT_ADDR=a:1 DHT_TOKEN=t DHT_CA=f DHT_LOG_FORMAT=text DHT_LOCK_TOKEN=7", ""},
 		{"serve", "DHT_SERVICE_HOST=10.96.0.1 DHT_SERVICE_PORT=9876 DHT_SERVICE_PORT_HTTP=9876 DHT_PORT=tcp://10.96.0.1:9876 " +

@@ -64,12 +64,29 @@ func TestPrefixFlagSelectsKeysInEveryCommand(t *testing.T) {
 	}
 }
 
+func TestSecondValueOfSelectingFlagIsRefused(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "put", "b/1", "v").Expect(t, "put", cli.ExitOK, "")
+	t.Chdir(t.TempDir())
+	for _, line := range []string{
+		"del --yes --prefix a/ --prefix b/",
+		"backup file --prefix a/ --prefix b/",
+		"export --prefix a/ --prefix b/ --prefix b/",
+		"import - --key hall --key seat",
+		"import - --key seat --value hall --value guest",
+		"put k --file missing --file -",
+	} {
+		got := n.Run(t, "hall,seat,guest\nA,1,Ada\n", strings.Fields(line)...)
+		if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, "takes one value") {
+			t.Errorf("dht %s: got %+v, want a usage error about the repeated flag", line, got)
+		}
+	}
+	n.Run(t, "", "keys").Expect(t, "the keys afterwards", cli.ExitOK, "b/1\n")
+}
+
 func TestFlagThatDropsValueCausesOneWarning(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	for _, c := range []struct{ line, flag string }{
-		{"import - --key hall --key seat", "key"},
-		{"import - --key seat --key hall --key hall", "key"},
-		{"keys --prefix a/ --prefix b/ --prefix c/", "prefix"},
 		{"keys --limit 1 --limit 2", "limit"},
 		{"count -o text --output=json", "output"},
 		{"import - --key seat --dry-run --dry-run=false", "dry-run"},

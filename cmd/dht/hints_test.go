@@ -27,6 +27,17 @@ func TestGlobPatternGetsHintWithEquivalentCommand(t *testing.T) {
 	}
 }
 
+func TestPrefixWithStarThatMatchesNothingIsAnError(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "put", "users/7", "Ada").Expect(t, "put", cli.ExitOK, "")
+	for _, command := range []string{"keys", "get", "count", "du", "del --yes"} {
+		n.Run(t, "", strings.Fields(command+" --prefix users/*")...).Expect(t, "dht "+command, cli.ExitError, "")
+		if got := n.Run(t, "", strings.Fields(command+" --prefix orders/")...); got.Status != cli.ExitOK {
+			t.Errorf("dht %s of an unused prefix: got %+v, want success", command, got)
+		}
+	}
+}
+
 // People paste the command lines that messages suggest.
 func TestHintQuotesSuggestedCommand(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")

@@ -66,19 +66,34 @@ func (p *Program) withPrefix(command, prefix string) string {
 	return p.Advice(command+" --prefix "+shell.Quote(prefix), "")
 }
 
-// HintGlob suggests --prefix if typed looks like a Redis glob pattern. A star is legal in keys, so call HintGlob only
-// if the command found nothing.
+// RejectGlob returns an error if a prefix looks like a Redis glob pattern, because the command would otherwise report
+// success for keys that it has missed. A star is legal in keys, so call RejectGlob only if the prefix matched nothing.
+func (p *Program) RejectGlob(prefix, command string) error {
+	if advice := p.globAdvice(prefix, command); advice != "" {
+		return fmt.Errorf("no key starts with %q, and %s", Truncate(prefix), advice)
+	}
+	return nil
+}
+
+// HintGlob is like RejectGlob, but only warns.
 func (p *Program) HintGlob(typed, command string) {
+	if advice := p.globAdvice(typed, command); advice != "" {
+		p.Warnf("%s", advice)
+	}
+}
+
+// globAdvice says what to use instead of a glob pattern. It returns "" if typed has no star.
+func (p *Program) globAdvice(typed, command string) string {
 	prefix, rest, hasStar := strings.Cut(typed, "*")
 	switch {
 	case !hasStar:
+		return ""
 	case rest == "":
-		p.Warnf("* is not a wildcard. To select keys by prefix, run: %s", p.withPrefix(command, prefix))
+		return "* is not a wildcard. To select keys by prefix, run: " + p.withPrefix(command, prefix)
+	}
 	// The star is not at the end. Do not suggest --prefix, which would match more keys than the pattern: the command
 	// may delete them.
-	default:
-		p.Warnf("* is not a wildcard, and keys can be selected only by prefix. For other patterns, filter the output of dht keys")
-	}
+	return "* is not a wildcard, and keys can be selected only by prefix. For other patterns, filter the output of dht keys"
 }
 
 // HintPrefix suggests --prefix if a missing key looks like a glob pattern or a folder.

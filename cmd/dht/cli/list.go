@@ -39,8 +39,10 @@ func (p *Program) List(ctx context.Context, c *client.Client, l Listing) error {
 	if isEmpty && (keys.Start != "" || keys.After != "" || keys.Before != "") {
 		p.Noticef("no key is in this range; --start or --after is its lower bound and --before its upper, and each includes the prefix")
 	} else if isEmpty {
+		if err := p.RejectGlob(l.Prefix, l.Command); err != nil {
+			return err
+		}
 		p.Noticef("no key starts with %q", Truncate(l.Prefix))
-		p.HintGlob(l.Prefix, l.Command)
 	}
 	return WithPrefixHint(err, l.Prefix, l.Command)
 }

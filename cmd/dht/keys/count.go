@@ -34,7 +34,9 @@ A key that is written or deleted during the count may or may not be included.`,
 			return cli.WithPrefixHint(err, prefix, "count")
 		}
 		if keys == 0 {
-			p.HintGlob(prefix, "count")
+			if err := p.RejectGlob(prefix, "count"); err != nil {
+				return err
+			}
 		}
 		return p.Print(*outFormat, map[string]int64{"count": keys}, "%d\n", keys)
 	}, f)

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 )
 
 func TestServeRefusesUnclearDataLocation(t *testing.T) {
+	t.Chdir(t.TempDir())
 	contact := harness.DeadAddress(t)
 	for _, c := range []struct{ args, variable, want string }{
 		{"--join " + contact, "", "has --join but no data directory"},
@@ -16,6 +18,10 @@ func TestServeRefusesUnclearDataLocation(t *testing.T) {
 		{"--join " + contact, "DHT_IN_MEMORY=false", "--in-memory"},
 		{"--host 0.0.0.0", "", "has --host 0.0.0.0 but no data directory"},
 		{"--in-memory", "DHT_DATA_DIR=" + t.TempDir(), "contradict"},
+		{"--data-dir=~/data", "", "no shell has expanded it"},
+		{"", "DHT_DATA_DIR=$HOME/data", "no shell has expanded it"},
+		{"", `DHT_DATA_DIR="/data"`, "no shell has expanded it"},
+		{"", "DHT_DATA_DIR=data\r", "white space"},
 	} {
 		got := dht.Run(t, "", []string{c.variable}, strings.Fields("serve --port 0 "+c.args)...)
 		if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, c.want) {
@@ -29,5 +35,16 @@ func TestServeRunsInMemoryOnLoopbackOrOnRequest(t *testing.T) {
 	second := dht.StartNode(t, []string{"DHT_IN_MEMORY=true"}, "--name", "peer2", "--join", first.Address)
 	if got := second.Stdout.String(); !strings.Contains(got, "in memory") {
 		t.Errorf("first line: got %q, want it to say that the data is in memory", got)
+	}
+}
+
+// An earlier release may have created the folder.
+func TestServeUsesExistingFolderNamedTilde(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.MkdirAll("~/data", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if got := dht.StartNode(t, nil, "--name", "peer1", "--data-dir", "~/data").Stdout.String(); !strings.Contains(got, "data in ~/data") {
+		t.Errorf("first line: got %q, want the directory in it", got)
 	}
 }
