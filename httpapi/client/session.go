@@ -15,6 +15,7 @@ import (
 type session struct {
 	// These are copies of the Client's fields, taken when the operation began.
 	token          string
+	tokenFile      *tokenFile // if not nil, each attempt takes its token from here
 	waits          func(error)
 	retryAllWrites bool
 	disableMux     bool
@@ -26,6 +27,7 @@ type session struct {
 
 	background       bool          // calls have low priority
 	extraRetry       time.Duration // how much longer than retryTimeout a long-running operation retries
+	batchQuery       string        // the query of the operation's batches, which carries a restore's deadline
 	toleratesUnknown bool          // the operation handles unknown outcomes, so any write to an unresponsive node may be aborted
 
 	untrusted *certificateFailure // shared by a call and its lookups; nil outside a retry loop
@@ -33,7 +35,11 @@ type session struct {
 }
 
 func (c *Client) session() session {
-	return session{token: c.Token, waits: c.Waits, retryAllWrites: c.RetryAllWrites, disableMux: c.DisableMerging, cluster: c.cluster}
+	s := session{token: c.Token, waits: c.Waits, retryAllWrites: c.RetryAllWrites, disableMux: c.DisableMerging, cluster: c.cluster}
+	if c.tokenFile != nil && c.Token == c.tokenFile.first {
+		s.tokenFile = c.tokenFile
+	}
+	return s
 }
 
 // pinnedTo returns a session whose calls carry the given cluster ID. An empty ID removes the pin.
@@ -59,7 +65,8 @@ func (s session) failsOver() bool { return s.node == nil && len(s.cluster.nodes(
 func (s session) nodeAt(address string) *node {
 	p := s.cluster.pool
 	scheme := s.cluster.home.scheme
-	if scheme == "https" || s.token == "" || hasAddress(p.seeds, address) || (isLoopback(address) && isLoopback(p.seeds[0])) {
+	hasToken := s.token != "" || s.tokenFile != nil
+	if scheme == "https" || !hasToken || hasAddress(p.seeds, address) || (isLoopback(address) && isLoopback(p.seeds[0])) {
 		return p.node(scheme, address)
 	}
 	if getenv("DHT_CA") != "" {

@@ -17,6 +17,9 @@ const (
 	retryTimeout = time.Minute
 	// failoverBackoff is the average wait after a failed attempt, or after a failed round of all nodes.
 	failoverBackoff = 200 * time.Millisecond
+	// maxWatchBackoff is the longest average wait of a watch after a failed round. Up to this limit, a watch waits for a
+	// tenth of the outage so far, so that thousands of watches do not swamp the first node that returns.
+	maxWatchBackoff = 5 * time.Second
 	// connectTimeout limits a dial. A dial to a powered-off machine hangs instead of being refused.
 	connectTimeout = 5 * time.Second
 	// lookupTimeout limits a request for the cluster ID or the partition map.

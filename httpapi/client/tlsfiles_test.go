@@ -20,8 +20,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// tlsCheckInterval is how long a Client assumes its TLS files to be unchanged.
-const tlsCheckInterval = 5 * time.Second
+// fileCheckInterval is how long a Client assumes its TLS files to be unchanged.
+const fileCheckInterval = 5 * time.Second
 
 // mutualTLSNode is a fake node that accepts the certificates from its issue method.
 type mutualTLSNode struct {
@@ -96,7 +96,7 @@ func TestCertificateThatIsNotValidYetDoesNotReplaceWorkingOne(t *testing.T) {
 	first := presentedExpiry(t, c)
 
 	n.issue(t, path, 30*time.Second, time.Hour)
-	c.AgeTLSFiles(tlsCheckInterval)
+	c.AgeTLSFiles(fileCheckInterval)
 	if got := presentedExpiry(t, c); got != first {
 		t.Errorf("the certificate expires at %s, want %s", got, first)
 	}
@@ -116,7 +116,7 @@ func TestCertificateIsRenewedThroughParentOfSymbolicLink(t *testing.T) {
 	first := presentedExpiry(t, c)
 
 	n.issue(t, path, -time.Minute, time.Hour)
-	c.AgeTLSFiles(tlsCheckInterval)
+	c.AgeTLSFiles(fileCheckInterval)
 	if presentedExpiry(t, c) == first {
 		t.Error("the Client still presents its first certificate")
 	}

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -214,5 +217,48 @@ func TestQuorumLossFailsNewWatchButNotEstablishedWatch(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestWatchesOutlastDeadClusterAtBoundedRate(t *testing.T) {
+	const watches, outage = 10, 10 * time.Minute
+	var logged strings.Builder
+	log.SetOutput(&logged)
+	defer log.SetOutput(os.Stderr)
+
+	withMachines(t, func(t *testing.T, m *machines) {
+		m.c.set(behavior{down: true})
+		m.a.set(behavior{keys: func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintln(w, `{"event":"synced","id":"first"}`)
+			http.NewResponseController(w).Flush()
+			time.Sleep(2 * time.Second)
+		}})
+		time.AfterFunc(time.Second, func() { m.a.set(behavior{down: true}) })
+		time.AfterFunc(outage-time.Minute, func() { m.a.set(behavior{down: true}) }) // restarts the count
+		time.AfterFunc(outage, func() {
+			if got, limit := m.a.count("/db"), watches*20; got > limit {
+				t.Errorf("the node got %d watch requests in the last minute, want at most %d", got, limit)
+			}
+			m.a.set(behavior{})
+		})
+
+		var running sync.WaitGroup
+		for range watches {
+			running.Go(func() {
+				for e, err := range m.network.Client(m.a.address).Watch(m.within(outage+30*time.Second), client.Watching{}) {
+					if err != nil {
+						t.Errorf("the watch did not resume: %v", err)
+					}
+					if e.ID != "first" {
+						break
+					}
+				}
+			})
+		}
+		running.Wait()
+	})
+
+	if got := strings.Count(logged.String(), "a watch is waiting"); got != watches {
+		t.Errorf("the outage was logged %d times, want once for each of %d watches", got, watches)
 	}
 }
