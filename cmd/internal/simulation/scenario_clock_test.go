@@ -103,6 +103,53 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 	c.expect("a day", "-", names...)
 }
 
+// All nodes lose power for ten minutes, and one boots with a wrong clock. With short logs, the node has a map from its own
+// Raft snapshot before any peer has started.
+func TestOneWrongClockIsOutvotedAfterFullOutage(t *testing.T) {
+	t.Parallel()
+	const outage = 10 * time.Minute
+	for name, test := range map[string]struct {
+		wrong   time.Duration // a's clock
+		starts  []string
+		between time.Duration
+	}{
+		"ahead":                         {2 * time.Hour, []string{"a", "b", "c"}, 0},
+		"ahead, and starts long before": {2 * time.Hour, []string{"a", "b", "c"}, 20 * time.Second},
+		"ahead, and one node is dead":   {2 * time.Hour, []string{"b", "a"}, 0},
+		"behind":                        {-outage + time.Second, []string{"a", "b", "c"}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := memoryDir(t)
+			runSim(t, func(c *cluster) {
+				c.shortLogs = true
+				m := startMachines(c, dir, "a", "b", "c")
+				m.formCluster(m.names...)
+				c.putWithTTL("a", "lock", outage/2)
+				c.putWithTTL("a", "session", time.Hour)
+				time.Sleep(5 * time.Second) // until Raft has taken its snapshots
+
+				start := m.powerOff(m.names)
+				time.Sleep(outage)
+				c.setClock("a", test.wrong)
+				for _, name := range test.starts {
+					start(name)
+					time.Sleep(test.between)
+				}
+				for _, name := range test.starts {
+					c.awaitReady(c.node(name))
+				}
+				c.expect("lock", "-", test.starts...)
+				c.expect("session", "v", test.starts...)
+
+				m.powerCycle(test.starts, outage) // the clock is still wrong
+				c.expect("session", "v", test.starts...)
+				m.powerCycle(test.starts, time.Hour-2*outage)
+				c.expect("session", "-", test.starts...)
+			})
+		})
+	}
+}
+
 // After a full outage, a node with a fast clock joins while the members are still waiting for the last member's time.
 // The joiner is cut off when that wait times out.
 func TestJoinJustAfterFullOutageExpiresNoKey(t *testing.T) {
