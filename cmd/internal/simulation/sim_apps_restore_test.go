@@ -11,11 +11,9 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/client"
-	"pipelinedht/httpapi/client/private"
 )
 
-// restoreKeys repeatedly restores a key and then overwrites it. The new value must survive, unless the restore warned
-// that a delayed request may overwrite it.
+// restoreKeys repeatedly restores a key and then overwrites it. The new value must survive.
 func (a *apps) restoreKeys() {
 	if !a.world.restores {
 		return
@@ -51,15 +49,11 @@ func (a *apps) restoreAndWrite(c *client.Client, key string, r *rand.Rand) error
 		return err
 	}
 
-	var warnings restoreWarnings
-	restoreCtx := a.withHeldRequest(private.WithRestoreObserver(ctx, &warnings), 1+r.Int32N(8))
+	restoreCtx := a.withHeldRequest(ctx, 1+r.Int32N(8))
 	for _, err := range c.Restore(restoreCtx, backup, client.Restoring{Overwrite: true}) {
 		if err != nil {
 			return err
 		}
-	}
-	if warnings.mayOverwrite.Load() {
-		return client.ErrUnknown
 	}
 	return put("newer")
 }
@@ -82,12 +76,3 @@ func (a *apps) withHeldRequest(ctx context.Context, nth int32) context.Context {
 		})
 	}})
 }
-
-// restoreWarnings implements private.RestoreObserver.
-type restoreWarnings struct{ mayOverwrite atomic.Bool }
-
-func (w *restoreWarnings) Abandoned(_ string, harm private.LateHarm) {
-	w.mayOverwrite.CompareAndSwap(false, harm == private.Overwrites)
-}
-
-func (*restoreWarnings) AwaitsSpace(error) {}
