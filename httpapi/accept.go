@@ -34,8 +34,8 @@ func parseAccept(h http.Header) (text, lines, json float64) {
 	return text, lines, json
 }
 
-// wantsRaw reports whether a request accepts raw values in place of NDJSON. Wildcards do not count, because only the
-// Go client can parse that format.
+// wantsRaw reports whether a request accepts raw values in place of NDJSON. Wildcards do not count, because only our
+// clients can parse that format.
 func wantsRaw(h http.Header) bool {
 	for _, line := range h["Accept"] {
 		for part := range strings.SplitSeq(line, ",") {

@@ -1,7 +1,5 @@
 // Package auth authenticates clients by token (tokens.go) or certificate (certificate.go), and checks their
 // permissions. The service layer calls Access.Authorize for every operation.
-//
-// The package is not a public API, except for the names that httpapi aliases.
 package auth
 
 import (

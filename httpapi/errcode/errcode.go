@@ -34,7 +34,7 @@ const (
 	IdempotencyKeyReused = "idempotency_key_reused" // the idempotency key belongs to another request
 	Skipped              = "skipped"                // this operation had no effect, because another operation failed
 	Internal             = "internal"               // the node has hit an internal error: see its log
-	Unsupported          = "unsupported"            // the server lacks this feature, possibly until all nodes are upgraded
+	Unsupported          = "unsupported"            // the cluster lacks this feature until all nodes are upgraded
 	Unavailable          = "unavailable"            // the node cannot serve the request now: retry
 	NoSpace              = "no_space"               // the write fails until space is freed
 	NodesMissing         = "nodes_missing"          // the request fails until missing nodes are restarted or forgotten

@@ -1,8 +1,8 @@
 // Package frame defines the wire format of a multiplexed connection, which carries a client's concurrent requests to
 // one node.
 //
-// The package is not a public API, and any release may change it. The format is fixed, because clients and nodes of
-// different releases interoperate. A new format needs a new Option and Preface.
+// The format is fixed, because clients and nodes of different releases interoperate. A new format needs a new Option
+// and Preface.
 //
 // A client asks for multiplexing by sending "Connection: dht-merge" on an ordinary request, and the node confirms with
 // the Announcement header. Few proxies forward Connection. The client then opens a new connection, on which both sides
@@ -32,8 +32,7 @@ const (
 )
 
 // GetsTarget is the request target for a batch of gets. A node declines the batch if the results do not fit into one
-// frame. Nodes before 0.20.0 would abort the connection instead, so batches of gets use this distinct target, which
-// those nodes always decline.
+// frame.
 const GetsTarget = "/db?op=get"
 
 const (

@@ -35,6 +35,5 @@
 // An error is either an *Error, whose Code the server maps to its own status codes, or wraps an error from package
 // partition. Error messages are written for users.
 //
-// The package knows nothing of HTTP, replicas or Raft. It is not a public API: any release may change it, except for
-// the types that httpapi aliases.
+// The package knows nothing of HTTP, replicas or Raft.
 package kv

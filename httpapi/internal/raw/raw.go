@@ -1,4 +1,4 @@
-// Package raw implements a response format that carries values without JSON escaping. The Go client requests it for
+// Package raw implements a response format that carries values without JSON escaping. Our clients request it for
 // listings, batches and transactions.
 //
 // A response is a sequence of items, each followed by a newline. An item is either a line of JSON, as in package
@@ -15,8 +15,8 @@
 //	30             media type, key and value
 //
 // Only values that were read successfully become raw records. Errors, common prefixes, missing keys and the results of
-// writes remain JSON. NDJSON is thus a subset of the format, so the same parser reads responses from older nodes, and
-// from behind proxies that rewrite Accept or Content-Type.
+// writes remain JSON. NDJSON is thus a subset of the format, so the same parser reads responses from behind proxies
+// that rewrite Accept or Content-Type.
 //
 // Released clients depend on this layout. A different layout needs a new media type.
 package raw

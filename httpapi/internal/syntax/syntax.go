@@ -12,6 +12,6 @@ const (
 	// CacheBuster is a query parameter that every route ignores. Some libraries set it to a timestamp to bypass caches.
 	CacheBuster = "_"
 
-	// GoClientAgent is the User-Agent of our Go client since 0.16.0.
+	// GoClientAgent is the User-Agent of our Go client.
 	GoClientAgent = "dht-go"
 )

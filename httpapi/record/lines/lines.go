@@ -1,5 +1,4 @@
-// Package lines reads lines and whole bodies up to a size limit, so that endless input cannot exhaust memory. It is not
-// a public API.
+// Package lines reads lines and whole bodies up to a size limit, so that endless input cannot exhaust memory.
 package lines
 
 import (
