@@ -25,6 +25,8 @@ type observation struct {
 	verb     kv.Verb
 	mayWait  bool
 	key      string
+	version  partition.Stamp // see observeWrite
+	repeated bool
 	// firstOpKey is the key of the first reported operation of a batch or transaction. If it is nil, finish reports the
 	// request itself as one operation.
 	firstOpKey atomic.Pointer[string]
@@ -65,6 +67,8 @@ func (s *Server) observe(r *http.Request, route, key string) *observation {
 	o.identity.Reset()
 	o.verb = verb
 	o.key = key
+	o.version = 0
+	o.repeated = false
 
 	if route == keyRoute {
 		o.mayWait = syntax.PreferredWait(r.Header) > 0
@@ -145,7 +149,7 @@ func (o *observation) MayWait() bool { return o.mayWait }
 
 // finish reports the completed request, deriving its result from the response status and headers.
 func (o *observation) finish(response http.Header, status int, took time.Duration) {
-	op := kv.Operation{Verb: o.verb, Key: o.key, Result: resultOf(status), Took: took}
+	op := kv.Operation{Verb: o.verb, Key: o.key, Result: resultOf(status), Took: took, Version: o.version, Repeated: o.repeated}
 	switch {
 	case status == statusClientClosed:
 		op.Code = "disconnected"
@@ -180,6 +184,15 @@ func resultOf(status int) kv.Result {
 		return kv.ResultOK
 	}
 	return kv.ResultRefused
+}
+
+// observeWrite records the result of a single-key write, which finish reports.
+func observeWrite(ctx context.Context, result *kv.WriteResult) {
+	o := ctx.Value(observationKey{}).(*observation)
+	o.repeated = result.Repeated
+	if !result.Failed {
+		o.version = result.Stamp
+	}
 }
 
 // observeBatch reports a group of batch operations whose execution began at start. It is safe for concurrent use.
@@ -217,7 +230,9 @@ func observeTransaction(ctx context.Context, lines []batchLine, resp *txn.Respon
 		if op.Result == kv.ResultOK && !resp.Committed {
 			op.Result = kv.ResultConflict
 			op.Code = errcode.Skipped
+			op.Version = 0
 		}
+		op.Repeated = resp.Repeated
 		o.reportOp(op, took)
 	}
 }
@@ -246,6 +261,8 @@ func (o *observation) describeOp(line *kv.BatchOp, outcome *partition.Outcome, e
 		op.Code = errcode.ConditionFailed
 	case !outcome.Existed && (op.Verb == kv.VerbGet || op.Verb == kv.VerbDelete):
 		op.Code = errcode.NotFound
+	case line.Op.Kind != 0:
+		op.Version = outcome.Stamp
 	}
 	op.Contended = op.Code == errcode.ConditionFailed
 	return op

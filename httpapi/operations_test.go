@@ -106,6 +106,27 @@ func TestEveryOperationIsCountedAndLogged(t *testing.T) {
 	})
 }
 
+// Without the mark, the last line of a key would name a client whose value has since been overwritten.
+func TestAccessLogShowsVersionsAndMarksReplays(t *testing.T) {
+	withObserved(t, kv.LogWrites, func(t *testing.T, o *observed) {
+		const put = `{"key":"a/k","value":"v"}`
+		for _, c := range []struct{ request, body, header, want string }{
+			{"PUT /db/a/k", "v", "Idempotency-Key: 1", "version=1001"},
+			{"PUT /db/a/k", "v", "Idempotency-Key: 1", "version=1001 repeated=true"},
+			{"PUT /db/a/k", "v", "If-None-Match: *", ""},
+			{"POST /db", put, "X: y", "version=1002"},
+			{"POST /db?atomic", put, "Idempotency-Key: 2", "version=1003"},
+			{"POST /db?atomic", put, "Idempotency-Key: 2", "version=1003 repeated=true"},
+			{"LOCK /db/a/k", "me", "X: y", "version=1004"},
+		} {
+			o.linesOf(t, c.request, c.body, c.header)
+			if _, got, _ := strings.Cut(o.log.String(), " took=0s"); strings.TrimSpace(got) != c.want {
+				t.Errorf("%s with %s: logged %q, want %q at the end", c.request, c.header, o.log.String(), c.want)
+			}
+		}
+	})
+}
+
 func TestAccessLogOmitsReadsInWritesMode(t *testing.T) {
 	withObserved(t, kv.LogWrites, func(t *testing.T, o *observed) {
 		got := o.linesOf(t, "POST /db", `{"op":"get","key":"a/1"}`+"\n"+`{"key":"a/2","value":"v"}`)
@@ -209,7 +230,7 @@ func TestAccessLogHasLastForwardedForAddress(t *testing.T) {
 		o.do(t, "PUT", "/db/a/k", "v", append(o.headers, "X-Forwarded-For: claimed, 192.0.2.7")...)
 		synctest.Wait()
 
-		if !strings.HasSuffix(o.log.String(), " client=web from=pipe forwarded_for=192.0.2.7 took=0s\n") {
+		if !strings.HasSuffix(o.log.String(), " client=web from=pipe forwarded_for=192.0.2.7 took=0s version=1001\n") {
 			t.Errorf("logged %q", &o.log)
 		}
 	})

@@ -39,22 +39,21 @@ func (o *observed) expectLogSuffixes(t *testing.T, request string, suffixes ...s
 
 func TestAccessLogHasTraceIDForEveryOperation(t *testing.T) {
 	const twoPuts = `{"key":"a/1","value":"v"}` + "\n" + `{"key":"a/2","value":"v"}`
-	const suffix = "from=pipe took=0s" + traceField
 
 	withObserved(t, kv.LogAll, func(t *testing.T, o *observed) {
 		headers := append(o.headers, traceparent)
 		multiplexed := o.dialMux(t)
 		for _, target := range []string{"/db", "/db?atomic"} {
 			o.do(t, "POST", target, twoPuts, headers...)
-			o.expectLogSuffixes(t, target, suffix, suffix)
+			o.expectLogSuffixes(t, target, traceField, traceField)
 
 			multiplexed.expect(frame.Response, multiplexed.request("POST "+target, twoPuts, headers...))
-			o.expectLogSuffixes(t, "multiplexed "+target, suffix, suffix)
+			o.expectLogSuffixes(t, "multiplexed "+target, traceField, traceField)
 		}
 
 		for _, target := range []string{"/db/a/1", "/db/forbidden", "/db?prefix=a/", "/db?prefix=a/&watch&since=invalid"} {
 			o.do(t, "GET", target, "", headers...)
-			o.expectLogSuffixes(t, target, suffix)
+			o.expectLogSuffixes(t, target, "from=pipe took=0s"+traceField)
 		}
 	})
 }
@@ -75,7 +74,7 @@ func TestSlowRequestLogsDurationAndTraceID(t *testing.T) {
 			}
 
 			const client = "result=ok client=web from=pipe forwarded_for=192.0.2.7"
-			accessLine := "key=a/k " + client + " took=2.00125s" + traceField
+			accessLine := "key=a/k " + client + " took=2.00125s version=1001" + traceField
 			slowLine := "folder=a/ " + client + traceField
 			o.expectLogSuffixes(t, path, accessLine, slowLine)
 		})

@@ -23,7 +23,7 @@ const (
 	TooSlow              = "too_slow"               // the client has sent or read too slowly
 	Conflict             = "conflict"               // the state of the cluster forbids this change of its members or settings
 	NotANumber           = "not_a_number"           // an add found a value that is not a number
-	Locked               = "locked"                 // another client holds the key's LOCK
+	Locked               = "locked"                 // another client holds the key's LOCK, or the caller has lost it
 	ViewLost             = "view_lost"              // a consistent backup's view no longer exists: restart the backup
 	ChangesLost          = "changes_lost"           // a partition's changes since an earlier backup are not known: read its whole view
 	ConditionFailed      = "condition_failed"       // a condition does not hold

@@ -134,9 +134,11 @@ func (s *scanner) member(name []byte) memberSet {
 		return memberOp
 	case "if-match":
 		s.IfMatch = s.string()
+		s.require(s.IfMatch != "")
 		return memberIfMatch
 	case "if-none-match":
 		s.IfNoneMatch = s.string()
+		s.require(s.IfNoneMatch != "")
 		return memberIfNoneMatch
 	case "by":
 		s.By = new(s.integer(math.MinInt64, math.MaxInt64))

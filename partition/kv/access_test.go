@@ -3,6 +3,7 @@ package kv_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,7 +13,7 @@ import (
 
 // fakeAccess grants one permission, for the keys with a prefix, to the caller ann.
 type fakeAccess struct {
-	granted kv.Permission
+	granted []kv.Permission
 	prefix  string
 	cancel  context.CancelCauseFunc // of the last OnRevoke
 }
@@ -26,7 +27,7 @@ func (*fakeAccess) Restricts() bool           { return true }
 func (*fakeAccess) NameOf(c kv.Caller) string { return c.Token }
 
 func (a *fakeAccess) Authorize(c kv.Caller, need kv.Permission, key string) error {
-	if need == kv.Public || (c == ann && need == a.granted && strings.HasPrefix(key, a.prefix)) {
+	if need == kv.Public || (c == ann && slices.Contains(a.granted, need) && strings.HasPrefix(key, a.prefix)) {
 		return nil
 	}
 	return errDenied
@@ -38,13 +39,19 @@ func (a *fakeAccess) OnRevoke(_ kv.Caller, _ kv.Permission, _ string, cancel con
 }
 
 func TestEveryOperationChecksItsPermission(t *testing.T) {
+	both := []kv.Permission{kv.ReadKeys, kv.WriteKeys}
 	synctest.Test(t, func(t *testing.T) {
 		for name, op := range operations {
+			needs := []kv.Permission{op.need}
+			if strings.HasSuffix(name, "add") {
+				needs = both
+			}
+
 			for _, access := range []*fakeAccess{
-				{granted: kv.ReadKeys, prefix: "a/"}, {granted: kv.WriteKeys, prefix: "a/"}, {granted: op.need, prefix: "b/"},
+				{granted: both[:1], prefix: "a/"}, {granted: both[1:], prefix: "a/"}, {granted: needs, prefix: "a/"}, {granted: both, prefix: "b/"},
 			} {
 				var want error
-				if access.granted != op.need || access.prefix != "a/" {
+				if !slices.Equal(access.granted, needs) || access.prefix != "a/" {
 					want = errDenied
 				}
 				s, table := newService(kv.Config{Access: access})
@@ -60,12 +67,12 @@ func TestEveryOperationChecksItsPermission(t *testing.T) {
 func TestRevocationEndsWatchAndLongPoll(t *testing.T) {
 	for _, name := range []string{"watch", "wait"} {
 		synctest.Test(t, func(t *testing.T) {
-			access := &fakeAccess{granted: kv.ReadKeys}
+			access := &fakeAccess{granted: []kv.Permission{kv.ReadKeys}}
 			s, _ := newService(kv.Config{Access: access})
 			var err error
 			go func() { err = operations[name].run(call{t.Context(), s, ann, "k", nil}) }()
 			synctest.Wait()
-			access.granted = kv.Nobody
+			access.granted = nil
 			access.cancel(errDenied)
 			synctest.Wait()
 			if !errors.Is(err, errDenied) {

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/partition"
 	"pipelinedht/partition/latency"
 )
 
@@ -86,6 +87,10 @@ type Operation struct {
 	// Contended means that a ResultConflict was caused by this key's version or lock, and not by a counter's bounds or
 	// by another operation in the transaction.
 	Contended bool
+	// Version is the version that a successful write gave its key, or that a renewal kept; 0 for other operations.
+	Version partition.Stamp
+	// Repeated means that the operation had no effect, and got the result of an earlier one with its idempotency key.
+	Repeated bool
 }
 
 // operationCounts counts the operations of a node since its start.

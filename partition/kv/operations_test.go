@@ -61,7 +61,7 @@ var operations = map[string]operation{
 	"transaction add":    inTransaction(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpAdd}}),
 	"transaction delete": inTransaction(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpDelete}}),
 	"idempotent put": onKey(kv.WriteKeys, func(c call, k *kv.Key) error {
-		opts := kv.WriteOptions{Idempotency: kv.Idempotency{Key: "order-4711", Required: true}}
+		opts := kv.WriteOptions{IdempotencyKey: "order-4711"}
 		return errorOf(k.Put(c.ctx, partition.Content{Bytes: c.value}, opts))
 	}),
 

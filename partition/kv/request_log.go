@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"log/slog"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -46,11 +47,17 @@ func (l *requestLog) logAccess(from Source, op Operation) {
 		key = slog.String("key64", base64.StdEncoding.EncodeToString([]byte(key.Value.String())))
 	}
 
-	const maxAttrs = 8
+	const maxAttrs = 10
 	attrs := make([]slog.Attr, 0, maxAttrs)
 	attrs = append(attrs, slog.String("op", op.Verb.String()), key, slog.String("result", cmp.Or(op.Code, op.Result.String())))
 	attrs = appendClient(attrs, from)
 	attrs = append(attrs, slog.Duration("took", op.Took.Round(time.Microsecond)))
+	if op.Version != 0 { // as a string, because some readers of JSON logs round long numbers
+		attrs = append(attrs, slog.String("version", strconv.FormatUint(uint64(op.Version), 10)))
+	}
+	if op.Repeated {
+		attrs = append(attrs, slog.Bool("repeated", true))
+	}
 	attrs = appendTraceID(attrs, from)
 
 	line := slog.NewRecord(time.Now(), slog.LevelInfo, "access", 0)

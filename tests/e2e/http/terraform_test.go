@@ -76,5 +76,8 @@ func TestTerraformBackendStoresAndLocksState(t *testing.T) {
 	anna.expect("LOCK", stateAddress, anna.lockInfo(), 200, "")
 	bert.expect("UNLOCK", stateAddress, "", 200, "")
 	bert.apply(`{"serial":3}`, `{"serial":4}`)
+
+	// Anna was only slow. Her state lacks what Bert has applied since.
+	anna.expect("POST", stateAddress+"?ID="+anna.id, `{"serial":3}`, 409, "")
 	harness.Verify(t, harness.Pairs{"tf/prod": `{"serial":4}`}, nodes...)
 }
