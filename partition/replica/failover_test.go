@@ -23,6 +23,9 @@ func newLastFollower() *Node {
 func runUntilProposal(n *Node, isPrimary bool, silent, end health.Instant) (change partition.Change, at health.Instant) {
 	for now := n.now; now < end; now = now.Add(tick) {
 		alive := now <= silent
+		if !alive && !n.m.IsSilent(2) {
+			n.SetMap(othersSilent(n.m), now)
+		}
 		if isPrimary && alive && now.Sub(start)%n.cfg.HeartbeatInterval == 0 {
 			n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now}, now)
 		}
@@ -51,9 +54,9 @@ func TestTakeoverSkipsFollowerThatFailedWithPrimary(t *testing.T) {
 		if due := lastHeartbeat.Add(n.cfg.TakeoverDelay); change.Primary != 1 || at < due || at >= due.Add(tick) {
 			t.Fatalf("after %v: proposed %+v at %v, want itself as primary in [%v, %v)", idle, change, at, due, due.Add(tick))
 		}
-		taken := inSync(1, 2, 3)
+		taken := othersSilent(inSync(1, 2, 3))
 		taken.Table[0].InSync = []partition.NodeID{1, 3}
-		taken.Version, taken.Table[0].Epoch, taken.Table[0].Term = 11, 11, 11
+		taken.Version, taken.Table[0].Epoch, taken.Table[0].Term = 12, 12, 12
 		n.SetMap(taken, at.Add(time.Millisecond))
 		n.Resolved(at.Add(time.Millisecond))
 		if r := n.Ready(); len(r.Changes) != 1 || !slices.Equal(r.Changes[0].InSync, []partition.NodeID{1}) {

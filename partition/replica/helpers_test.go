@@ -15,7 +15,7 @@ const tick = 50 * time.Millisecond
 
 // onePartition is a map of one partition in term 10, at ring version 10.
 func onePartition(target ...partition.NodeID) *partition.Map {
-	m := &partition.Map{Version: 10, Settings: partition.Settings{Partitions: 1, Replicas: 3}}
+	m := &partition.Map{Version: 10, Level: partition.NewestLevel, Settings: partition.Settings{Partitions: 1, Replicas: 3}}
 	for _, id := range target {
 		m.Peers = append(m.Peers, partition.Peer{ID: id, Incarnation: 1, UpAt: 9})
 	}
@@ -84,7 +84,17 @@ func newSuccessorPrimary() *Node {
 	}
 	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: had}, start)
 	n.SetMap(onePartition(1), start)
+	loadNoIntents(n)
 	return n
+}
+
+// loadNoIntents completes the recovery of a primary whose store has no intents.
+func loadNoIntents(n *Node) {
+	for _, job := range n.Ready().Jobs {
+		if job.Kind == JobIntents {
+			n.JobDone(job, JobResult{}, n.now)
+		}
+	}
 }
 
 // nextMap returns the successor of n's map, with a new epoch for the partition and edit applied to its row.
@@ -103,4 +113,16 @@ func hasMessage[M Message](messages []Outbound) bool {
 		_, ok := out.Message.(M)
 		return ok
 	})
+}
+
+// othersSilent returns the map in which the Raft leader has marked all peers except node 1 as silent. An in-sync set needs
+// this confirmation to shrink to one replica.
+func othersSilent(m *partition.Map) *partition.Map {
+	next := *m
+	next.Version++
+	next.Peers = slices.Clone(m.Peers)
+	for i := range next.Peers {
+		next.Peers[i].Silent = next.Peers[i].ID != 1
+	}
+	return &next
 }

@@ -77,6 +77,7 @@ func TestPartitionResetKeepsNewerReplica(t *testing.T) {
 	if writes := n.Writes(0); len(writes) > 0 {
 		t.Fatalf("writes: %+v", writes)
 	}
+	loadNoIntents(n)
 	if err := n.CheckRead(0, 20, []byte("k"), start); err != nil {
 		t.Fatal(err)
 	}

@@ -35,6 +35,7 @@ func TestEntriesRolledBackByOperatorAreNotReimported(t *testing.T) {
 	for _, rolledBackAt := range []partition.Version{0, 8} {
 		m := onePartition(1, 2)
 		m.Table[0].RolledBackAt = rolledBackAt
+		m.Peers[1].State = partition.Leaving // otherwise the replica would be readmitted
 		n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: ahead}, start)
 		n.SetMap(m, start)
 		n.Receive(1, 1, &Query{Term: 10, Number: 1, Log: behind}, start)

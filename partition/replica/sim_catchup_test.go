@@ -17,7 +17,6 @@ import (
 // and may need more snapshots.
 func playCatchUp(seed uint64) (*simulation, error) {
 	w := faultFreeCluster(seed)
-	w.raft.latest().Level = partition.CapacityLevel
 	w.chunkTime, w.maxCompacted = time.Duration(100+w.rng.IntN(900))*time.Millisecond, math.MaxInt
 	for _, n := range w.nodes {
 		n.core.cfg.WindowBytes = 30

@@ -32,7 +32,6 @@ const (
 func newMinority(seed uint64) *minority {
 	m := &minority{simulation: faultFreeCluster(seed)}
 	first := m.raft.latest() // safe to modify, because no node has seen this map yet
-	first.Level = []partition.Level{partition.SpreadLevel, partition.NewestLevel}[seed/2%2]
 	if m.rng.IntN(2) == 0 {
 		for i := range first.Peers {
 			first.Peers[i].Zone = simZones[i%len(simZones)]

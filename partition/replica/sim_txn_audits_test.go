@@ -22,7 +22,6 @@ type audits struct {
 const auditTimeout = 200 * time.Millisecond
 
 func newAudits(x *simTxns) workload {
-	x.w.raft.latest().Level = partition.NewestLevel
 	return &audits{sharedKeys: sharedKeys{x}, saved: map[string]txn.Result{}}
 }
 

@@ -19,6 +19,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -30,11 +31,14 @@ type Format struct {
 	Type   reflect.Type
 	Encode func(v any) ([]byte, error)
 	Decode func(b []byte, v any) error
+	// Retired has the JSON names of fields that earlier releases send, and that this one ignores. Their values must be
+	// strings, numbers or booleans.
+	Retired []string
 }
 
 // JSON returns the format of a T that is encoded by encoding/json, without an envelope.
-func JSON[T any](name string) Format {
-	return Format{name, reflect.TypeFor[T](), json.Marshal, json.Unmarshal}
+func JSON[T any](name string, retired ...string) Format {
+	return Format{name, reflect.TypeFor[T](), json.Marshal, json.Unmarshal, retired}
 }
 
 // Check compares formats with the samples in testdata. It fails if
@@ -69,6 +73,9 @@ func (f Format) check(t *testing.T, samples [][]byte) {
 		v := reflect.New(f.Type)
 		if err := f.Decode(sample, v.Interface()); err != nil {
 			t.Fatalf("decode %s: %v", formatSample(sample), err)
+		}
+		for _, name := range f.Retired {
+			sample = regexp.MustCompile(`,"`+name+`":("[^"]*"|\w+)`).ReplaceAll(sample, nil)
 		}
 		if got := f.encode(t, v.Interface()); !bytes.Equal(got, sample) && !isExtension(got, sample) {
 			t.Errorf("the format has changed:\n got %s\nwant %s", formatSample(got), formatSample(sample))

@@ -9,5 +9,5 @@ import (
 // TestGoldenFormats pins the join RPC, which nodes of different releases speak to each other. Info is part of the
 // response.
 func TestGoldenFormats(t *testing.T) {
-	golden.Check(t, golden.JSON[Request]("request"), golden.JSON[Response]("response"))
+	golden.Check(t, golden.JSON[Request]("request"), golden.JSON[Response]("response", "accepts_comment"))
 }
