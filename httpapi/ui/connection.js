@@ -63,13 +63,24 @@ async function ask(path, {seconds = 8, signal, headers, ...request} = {}) {
 		if (token) all.Authorization = "Bearer " + token
 		const until = signal ?? AbortSignal.timeout(seconds * 1000)
 		const response = await answered(fetch(path, {...request, headers: all, cache: "no-store", signal: until}))
+		if (response.status >= 500 && isFromProxy(response)) throw new NoAnswer(`a proxy answers ${response.status}`)
 		if (response.status !== 401) return response
 		await newToken(token)
 	}
 }
 
+/**
+ * isFromProxy reports whether an error response lacks the code that a node gives each of its errors.
+ * @param {Response} response
+ * @returns {boolean}
+ */
+function isFromProxy(response) {
+	return !response.headers.has("DHT-Error")
+}
+
 // refusal returns the node's reason for a request that it did not carry out.
 async function refusal(response) {
+	if (isFromProxy(response)) return `A proxy in front of the node answers ${response.status} ${response.statusText}`.trim()
 	return withoutHealth((await answered(response.text())).trim() || `The node answers ${response.status}`)
 }
 
@@ -88,7 +99,15 @@ function newToken(refused) {
 	setText(byID("why-token"), refused ? "This node does not know that token." : "This node requires a token.")
 	byID("token").hidden = false
 	if (!tokenDialog.open) tokenDialog.showModal()
-	return new Promise(resolve => waiting.push(resolve))
+	const entered = new Promise(resolve => waiting.push(resolve))
+	if (waiting.length === 1) clearPage()
+	return entered
+}
+
+/** clearPage removes what the page has read with a token that is refused or replaced. An unsaved edit stays. */
+function clearPage() {
+	clearStatus()
+	clearKeys()
 }
 
 tokenDialog.querySelector("form").onsubmit = event => {
@@ -100,12 +119,30 @@ tokenDialog.querySelector("form").onsubmit = event => {
 	}
 	sessionStorage.setItem("token", token.value.trim())
 	token.value = ""
-	if (waiting.length === 0) reload(location.hash) // the new token may have more rights, or fewer
+	byID("sign-out").hidden = false
 	for (const goOn of waiting.splice(0)) goOn()
+	clearPage()
+	reload(location.hash) // the new token may have more rights, or fewer
+}
+
+byID("keep-token").onclick = () => {
+	tokenDialog.querySelector("form").reset()
+	tokenDialog.close()
 }
 
 // The button opens the dialog again, to enter another token, or after the dialog was closed.
-byID("token").hidden = !sessionStorage.getItem("token")
-byID("token").onclick = () => tokenDialog.showModal()
+byID("token").hidden = byID("sign-out").hidden = !sessionStorage.getItem("token")
+byID("token").onclick = () => {
+	if (waiting.length === 0) setText(byID("why-token"), "Use another token.")
+	tokenDialog.showModal()
+}
+
+// Loading the page again drops all data, also that of requests in flight. The URL can name a key, so it goes too.
+byID("sign-out").onclick = () => {
+	if (!mayDiscardEdit()) return
+	editor.hidden = true
+	sessionStorage.removeItem("token")
+	location.replace(location.pathname)
+}
 
 const consoleOf = node => `${location.protocol}//${node.address}/ui`

@@ -12,6 +12,8 @@ let maxRows = 0 // how many of them the list shows
 let maxRequests = 0 // how many pages a listing may read
 let opened = null // the key whose value is shown; "" for a new key; null for none
 let unanswered = false // the node did not answer the request for the present view
+let isValueStale = false // the opened key must be read again, unless the user is editing it
+let inPrefixField = "" // the prefix that the text in the field Prefix stands for
 
 const browse = byID("browse"), list = byID("list")
 const rowsPerStep = 200, requestsPerStep = 10 // at first, and for each "Show more"
@@ -25,7 +27,7 @@ function keyOf(text, base64) {
 }
 
 // readable returns a key for people. Characters that are invisible, or change the direction of the text, stay
-// percent-encoded.
+// percent-encoded. So do all spaces but a single one between two words.
 function readable(key) {
 	let text
 	try {
@@ -33,7 +35,20 @@ function readable(key) {
 	} catch {
 		text = key.replace(/%[0-7]./g, decodeURIComponent) // it is not UTF-8
 	}
-	return text.replace(/[\p{Cc}\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/gu, encodeURIComponent)
+	const invisible = /^ +| +$| {2,}|(?! )[\p{Cc}\p{Z}\u00ad\u061c\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]/gu
+	return text.replace(invisible, encodeURIComponent)
+}
+
+/**
+ * typedKey returns the key for the text of a field that the page has filled with readable(prefix). What is left of that
+ * text stands for the original bytes, and what the user has added is taken literally.
+ * @param {string} text
+ * @param {string} prefix
+ * @returns {string}
+ */
+function typedKey(text, prefix) {
+	while (!text.startsWith(readable(prefix))) prefix = parentOf(prefix, delimiters())
+	return prefix + encodeURIComponent(text.slice(readable(prefix).length))
 }
 
 async function showView() {
@@ -44,17 +59,24 @@ async function showView() {
 		link.ariaCurrent = link.hash.startsWith("#" + (view || "nodes")) ? "page" : null
 	}
 	if (view !== "keys") return followKeys()
-	if (key !== opened && isEdited() && !confirm("Discard your unsaved changes?")) return history.back()
+	if (key !== opened && !mayDiscardEdit()) return history.back()
 	byID("to-keys").href = location.hash // so that a look at the nodes loses nothing
 	document.body.ariaBusy = "true"
 	viewed = prefix
+	if (prefix !== inPrefixField) {
+		clearTimeout(typing)
+		inPrefixField = prefix
+		browse.prefix.value = readable(prefix)
+	}
 	try {
 		const last = listed, isInList = list.contains(document.activeElement)
 		if (prefix !== listed) await listKeys(prefix)
-		if (prefix !== viewed) return // a later call shows another view
+		if (prefix !== viewed || prefix !== listed) return // a later call shows another view
 		const before = list.querySelector("[aria-current]")
 		markOpened(key)
-		if (key !== opened) await openKey(key)
+		const mustOpen = key !== opened || isValueStale && !isEdited()
+		isValueStale = false
+		if (mustOpen) await openKey(key)
 		if (key === null && document.activeElement !== browse.prefix) (before ?? (isInList && last !== prefix ? linkIn(last) : null))?.focus()
 	} catch (error) {
 		if (!(error instanceof NoAnswer)) throw error
@@ -70,9 +92,23 @@ const linkIn = last => Array.from(list.querySelectorAll("a")).find(link => link.
 // reload shows a view, and reads all its data again.
 function reload(hash) {
 	unanswered = false
-	listed = opened = null
+	listed = null
+	isValueStale = true
 	if (location.hash === hash) showView()
 	else location.hash = hash
+}
+
+/** clearKeys removes the list and the value from the page, and ends the feed. An unsaved edit stays. */
+function clearKeys() {
+	listed = null
+	listings++
+	followKeys()
+	replaceRows([])
+	sizes.close()
+	for (const id of ["total", "listed"]) setText(byID(id), "")
+	byID("more").hidden = byID("delete-all").hidden = true
+	clearValue()
+	if (!isEdited()) openKey(null)
 }
 
 // readList reads a page of a list, and more pages until there are enough records or the list ends.
@@ -115,7 +151,6 @@ async function listKeys(prefix) {
 	if (!isRenewal) [maxRows, maxRequests] = [rowsPerStep, requestsPerStep]
 	drawList()
 	if (!isRenewal) sizes.follow(prefix, delimiters())
-	if (!isRenewal && document.activeElement !== browse.prefix) browse.prefix.value = readable(prefix)
 	byID("new").href = linkTo(prefix, "")
 	byID("back").href = linkTo(prefix)
 	byID("delete-all").hidden = !prefix || levelSize() === 0
@@ -126,7 +161,7 @@ function countSoon(isOpened = false) {
 	if (isOpened) counting = clearTimeout(counting)
 	counting ??= setTimeout(() => {
 		counting = undefined
-		quietly(countKeys(listed))
+		if (listed !== null) quietly(countKeys(listed))
 	}, isOpened ? 0 : 10000)
 }
 
@@ -176,7 +211,8 @@ function drawList() {
 		...Array.from(folders, name => ({kind: "folder", name})), ...keys.map(key => ({kind: "key", ...key})),
 	].slice(0, maxRows).map(row => ({...row, text: textOf(row.name), href: row.kind === "key" ? linkTo(listed, row.name) : linkTo(row.name)}))
 	for (const [, allowed] of refused.matchAll(/(?<= has .*)read:(\S*)/g)) { // prefixes that the token may read
-		rows.push({kind: "folder", name: allowed, href: linkTo(encodeURIComponent(decodeURIComponent(allowed))), text: allowed})
+		const name = canonicalKey(encodeURI(allowed).replaceAll("%25", "%"))
+		rows.push({kind: "folder", name, href: linkTo(name), text: readable(name)})
 	}
 	if (listed) {
 		rows.unshift({kind: "up", name: "", href: linkTo(above), text: `Up to ${readable(above) || "all keys"}`})
@@ -239,7 +275,7 @@ const dateAndTime = new Intl.DateTimeFormat([], {dateStyle: "medium", timeStyle:
 function describeKey(row, {name, etag, modified, expiry}) {
 	setText(row.querySelector(".modified"), modified ? dateAndTime.format(new Date(modified)) : "")
 	countDown(row.querySelector(".expires"), expiry)
-	if (name !== "." && name !== "..") metadata.track(row, name, etag) // browsers cannot request these two
+	if (!isDots(name)) metadata.track(row, name, etag)
 }
 
 // countDown shows the time until an expiry, if there is one, and keeps it current. No event reports that time passes.
@@ -263,7 +299,8 @@ function filter() {
 	clearTimeout(typing)
 	const text = browse.prefix.value
 	if (!isWhole(text)) return setText(byID("listed"), "The text is not valid Unicode: type it again.")
-	const hash = linkTo(text === readable(listed ?? "") ? listed ?? "" : encodeURIComponent(text), opened)
+	inPrefixField = typedKey(text, inPrefixField)
+	const hash = linkTo(inPrefixField, opened)
 	listed = null // the delimiter may be another one
 	if (location.hash === hash) showView()
 	else location.replace(hash) // the back button leads to the last folder, and not to each letter

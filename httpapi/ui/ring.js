@@ -13,20 +13,22 @@ const kinds = Object.keys(legend)
 const inner = 120, outer = 190 // radius
 
 let ring = null // the answer of /dht/ring
-let ringOf = null // version of the ring and states of the nodes when the ring was loaded
+let ringOf = null // version of the ring and states of the nodes when the ring was loaded, or without a status its text
 let copies = new Map() // the partitions of each node, by its id, with a list for each kind
 let underReplicated = new Set() // the partitions that are served, but lack a replica
 let marked = null // the partition whose copies the user sees
 let pointed = null // the node whose part of the ring is below the pointer
 
-// loadRing loads the ring if the status has changed. If the token does not give the right to the status, the
-// node checks whether the ring is the same.
+// loadRing loads the ring if the status has changed, and every time if the token does not give the right to the
+// status. The ring's ETag is no help, because without a quorum nodes go down while the version stays the same.
 async function loadRing(now) {
 	if (now && now === ringOf) return
-	const response = await ask("dht/ring", {headers: ring && !now ? {"If-None-Match": `"${ring.version}"`} : {}})
-	if (!response.ok) return // the ring is the same, or there is none yet
-	ring = await answered(response.json())
-	ringOf = now
+	const response = await ask("dht/ring")
+	if (!response.ok) return // there is no ring yet
+	const text = await answered(response.text())
+	if (text === ringOf) return
+	ring = JSON.parse(text)
+	ringOf = now ?? text
 	ring.peers.sort((a, b) => a.name.localeCompare(b.name, "en", {numeric: true}))
 	copies = sortCopies()
 	drawRing()

@@ -45,7 +45,7 @@ class SizesView {
 	 */
 	toggle(prefix, delimiters) {
 		if (this.panel.hidden) this.#open(prefix, delimiters)
-		else this.#close()
+		else this.close()
 	}
 
 	/**
@@ -55,12 +55,12 @@ class SizesView {
 	 */
 	follow(prefix, delimiters) {
 		const isWanted = prefix === this.#clicked
-		this.#close()
+		this.close()
 		if (isWanted) this.#open(prefix, delimiters)
 	}
 
 	/** close also ends the nodes' work. */
-	#close() {
+	close() {
 		this.#request.abort()
 		this.#clicked = null
 		this.panel.hidden = true

@@ -217,3 +217,85 @@ func TestConsoleEditsValueBehindCompressingProxy(t *testing.T) {
 		})
 	}
 }
+
+// chooseFile puts a file with the given content and media type into the editor.
+func (f editorFixture) chooseFile(content, mediaType string) {
+	f.t.Helper()
+	f.Run(fmt.Sprintf(`{
+		const files = new DataTransfer()
+		files.items.add(new File([%q], "upload", {type: %q}))
+		editor.file.files = files.files
+		editor.file.dispatchEvent(new Event("change"))
+	}`, content, mediaType))
+}
+
+func TestConsoleSavesLatestOfFileAndTextWithStoredType(t *testing.T) {
+	t.Parallel()
+	f := newEditorFixture(t)
+	for _, key := range []string{"file", "text"} {
+		f.write("PUT", key, "old", "Content-Type", "text/csv")
+		f.open(key)
+		f.Click("#change")
+		f.chooseFile("file", "application/vnd.ms-excel")
+		if key == "text" {
+			f.Fill("[name=text]", "text")
+		}
+		f.Click("[name=save]")
+		f.expectSaved(key, key, "text/csv", 0)
+	}
+}
+
+func TestConsoleChangesOnlyTTLOfBinaryValue(t *testing.T) {
+	t.Parallel()
+	f := newEditorFixture(t)
+	f.write("PUT", "k", "\x00no picture", "Content-Type", "image/png")
+	f.open("k")
+	f.Await("#text", "00 6e 6f 20") // the bytes, because the browser cannot draw them
+
+	f.Click("#change")
+	f.Fill("[name=ttl]", "1h")
+	f.StubConfirm(false)
+	f.Run(`location.hash = "#keys/"`)
+	f.AwaitTrue(`asked.startsWith("Discard your unsaved") && location.hash === "#keys//k"`)
+	f.Click("[name=save]")
+	f.expectSaved("k", "\x00no picture", "image/png", hour)
+}
+
+func TestConsoleCreatesKeyInFolderWithInvisibleCharacter(t *testing.T) {
+	t.Parallel()
+	f := newEditorFixture(t)
+	f.Run(`location.hash = "#keys/a%09b%2F/"`)
+	f.AwaitTrue(`!editor.hidden && editor.key.value === "a%09b/"`)
+
+	f.Fill("#editor [name=key]", "..")
+	f.Click("[name=save]")
+	f.Await("#told", "Browsers cannot request this key")
+
+	f.Fill("#editor [name=key]", "a%09b/100%25")
+	f.Fill("[name=text]", "new")
+	f.Click("[name=save]")
+	f.Await("#text", "new")
+	harness.Verify(t, harness.Pairs{"a\tb/100%25": "new"}, f.node)
+}
+
+func TestConsoleTellsApartKeysThatDifferInSpaces(t *testing.T) {
+	t.Parallel()
+	f := newEditorFixture(t)
+	for _, key := range []string{" a b", "a  b", "a b", "a b ", "a\u00a0b"} {
+		f.write("PUT", key, "v")
+	}
+	f.AwaitTrue(`Array.from(list.querySelectorAll("a"), link => link.innerText).join() === "%20a b,a%20%20b,a b,a b%20,a%C2%A0b"`)
+	f.open("a%20b%20")
+	f.Await("#key", "a b%20")
+}
+
+func TestConsoleUpdatesFocusedPrefixFieldAfterBack(t *testing.T) {
+	t.Parallel()
+	f := newEditorFixture(t)
+	for _, folder := range []string{"a", "b"} {
+		f.Run(fmt.Sprintf(`location.hash = "#keys/%s%%2F"`, folder))
+		f.AwaitTrue(fmt.Sprintf(`browse.prefix.value === "%s/"`, folder))
+	}
+	f.Run("browse.prefix.focus(); history.back()")
+	f.AwaitTrue(`listed === "a%2F" && browse.prefix.value === "a/"`)
+}
