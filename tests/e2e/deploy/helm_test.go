@@ -215,8 +215,16 @@ func TestHelmValuesSetPodEnvironment(t *testing.T) {
 		"extraEnv: [{name: POD_NAMESPACE, value: a}]": {"DHT_CLUSTER_LABEL": "$(LABEL_NAMESPACE).shop-dht"},
 		ownValues: {"DHT_BOOTSTRAP_EXPECT": "a", "DHT_CLUSTER_LABEL": "b", "DHT_TOKEN": "c", "TMPDIR": "d", "DHT_RETIRE_ON_LEAVE": "e"},
 
-		"retireOnLeave: false": {"DHT_RETIRE_ON_LEAVE": ""},
+		"retireOnLeave: false": {"DHT_RETIRE_ON_LEAVE": "false"},
 		"retireOnLeave: null":  {"DHT_RETIRE_ON_LEAVE": "true"}, // the values of an older chart
+
+		"resources: {requests: {cpu: 1}}":           {"GOMEMLIMIT": "1024MiB"},
+		"resources: {limits: {memory: 512Mi}}":      {"GOMEMLIMIT": "256MiB"},
+		"resources: {limits: {memory: 1.5Gi}}":      {"GOMEMLIMIT": "1024MiB"},
+		"resources: {limits: {memory: 6G}}":         {"GOMEMLIMIT": "3814MiB"},
+		"resources: {limits: {memory: 3221225472}}": {"GOMEMLIMIT": "2048MiB"},
+		"resources: null":                           {"GOMEMLIMIT": ""},
+		"{resources: {limits: {memory: 400Mi}}, extraEnv: [{name: GOMEMLIMIT, value: 256MiB}]}": {"GOMEMLIMIT": "256MiB"},
 	} {
 		env := renderChart(t, "shop", values).podEnv(t, "StatefulSet/shop-dht")
 		for name := range want {
@@ -265,6 +273,7 @@ func TestHelmRejectsBadValues(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
 		"replicas: 0":                                  "replicas",
+		"resources: {limits: {memory: 256Mi}}":         "at least 512Mi",
 		"replicaCount: 5":                              "replicaCount",
 		"storage: {size: 10GB}":                        "size",
 		"image: {tag: 1.10}":                           "tag",
