@@ -97,7 +97,7 @@ func TestConsoleFollowsChangesAfterBetterToken(t *testing.T) {
 	t.Parallel()
 	f := newTokenFixture(t, "#keys/secret%2F", "users")
 	f.Await("#listed", "it needs read:secret/")
-	f.AwaitTrue(`performance.getEntriesByType("resource").some(request => request.name.includes("watch") && request.responseStatus === 403)`)
+	f.AwaitTrue(`followed === "secret%2F"`)
 
 	f.Click("#token")
 	f.enter("reader")
