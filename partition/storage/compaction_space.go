@@ -26,6 +26,11 @@ const (
 	// 1/compactionHeadroomDivisor of the disk if that is less.
 	compactionHeadroom        = maxMemTables * memTableBytes
 	compactionHeadroomDivisor = memTableDiskDivisor / maxMemTables
+	// On a small disk that is too little, because memtables have a minimum size, and compactions check the space only now and
+	// then. So a compaction leaves at least minCompactionHeadroom. On a tiny disk it leaves 1/tinyDiskHeadroomDivisor, which is
+	// half the largest disk reserve, so that compactions still run as long as the node accepts values.
+	minCompactionHeadroom   = maxMemTables*minMemTableBytes + 2*spaceCheckBytes
+	tinyDiskHeadroomDivisor = 16
 	// spaceCheckBytes is the number of bytes written to an sstable between checks of the free space. Smaller sstables
 	// are never checked, so a compaction that mostly drops deleted data can still run on a nearly full disk.
 	spaceCheckBytes = 1 << 20
@@ -33,10 +38,16 @@ const (
 
 var errNoCompactionSpace = errors.New("no space for a compaction")
 
+// compactionHeadroomOf returns how many bytes a compaction must leave free on a disk of the given size.
+func compactionHeadroomOf(diskBytes uint64) uint64 {
+	atLeast := min(minCompactionHeadroom, diskBytes/tinyDiskHeadroomDivisor)
+	return max(atLeast, min(compactionHeadroom, diskBytes/compactionHeadroomDivisor))
+}
+
 func (f failStopFS) createForCompaction(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	checkSpace := func() error {
 		usage, err := f.GetDiskUsage(f.PathDir(name))
-		if err == nil && usage.AvailBytes < min(compactionHeadroom, usage.TotalBytes/compactionHeadroomDivisor) {
+		if err == nil && usage.AvailBytes < compactionHeadroomOf(usage.TotalBytes) {
 			return errNoCompactionSpace
 		}
 		return nil // if the free space is unknown, rely on the write to report a full disk
