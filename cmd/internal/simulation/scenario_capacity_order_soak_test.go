@@ -118,8 +118,9 @@ func TestFewerReplicasRestoreWritesWhenNodesFillUpAfterOneLoss(t *testing.T) {
 		_, err := c.node("a").Configure(c.ctx, admin.SettingsChange{Replicas: 3})
 		expectWords(t, err, "3 replicas do not fit")
 		c.startSized("e", 3*testDisk)
-		c.startSized("f", 3*testDisk) // three replicas of these data do not fit on four nodes
-		time.Sleep(12 * time.Second)  // until the store's estimates are exact
+		_, err = c.node("a").Configure(c.ctx, admin.SettingsChange{Replicas: 3})
+		expectWords(t, err, "3 replicas do not fit") // although the replicas of e have only just arrived
+		c.startSized("f", 3*testDisk)
 		c.configure("a", admin.SettingsChange{Replicas: 3})
 		c.awaitStatus("all keys can be read and written[")
 		c.expectFilled(keys)

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// sizesTTL is how long replica sizes are cached.
+	// sizesTTL is how long replica sizes are cached, unless the map changes.
 	sizesTTL = time.Second
 	// sizesTimeout limits one refresh of the sizes, because a status request waits for it. The next refresh continues
 	// where the previous one stopped.
@@ -36,28 +36,31 @@ type sizeCache struct {
 	sizes  []replicaSize // by partition; never edited in place
 	next   int           // the partition at which the next refresh starts
 	readAt time.Time     // when a refresh last reached the final partition
+	// version is the map's version when the latest refresh began. A newer map may list a replica as in sync that was empty then.
+	version partition.Version
 }
 
-// get returns the sizes by partition. h must have a map.
-func (c *sizeCache) get(h *host.Host, self partition.NodeID) []replicaSize {
+// get returns the sizes by partition. m is the host's map.
+func (c *sizeCache) get(h *host.Host, m *partition.Map, self partition.NodeID) []replicaSize {
 	c.lock <- struct{}{}
 	defer func() { <-c.lock }()
 
 	if c.host != h {
 		c.host = h
-		c.sizes = make([]replicaSize, len(h.Map().Table))
+		c.sizes = make([]replicaSize, len(m.Table))
 		c.next = 0
 		c.readAt = time.Time{}
 	}
-	if time.Since(c.readAt) < sizesTTL {
+	if time.Since(c.readAt) < sizesTTL && m.Version <= c.version {
 		return c.sizes
 	}
 
+	c.version = m.Version
 	c.sizes = slices.Clone(c.sizes)
 	for start := time.Now(); c.next < len(c.sizes); c.next++ {
 		if time.Since(start) > sizesTimeout {
 			if c.readAt.IsZero() {
-				extrapolate(c.sizes, c.next, h.Map().Table, self)
+				extrapolate(c.sizes, c.next, m.Table, self)
 			}
 			return c.sizes
 		}
@@ -109,7 +112,7 @@ type replicaUsage struct {
 // measureReplicas measures the replicas of a host, which must have a map.
 func (mgr *Manager) measureReplicas(h *host.Host, m *partition.Map, self partition.NodeID) (usage replicaUsage) {
 	var all, inSync, placed, largest int64
-	for p, size := range mgr.sizes.get(h, self) {
+	for p, size := range mgr.sizes.get(h, m, self) {
 		row := &m.Table[p]
 		bytes := size.footprint()
 		all += bytes
