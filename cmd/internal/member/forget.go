@@ -140,13 +140,27 @@ func forgetError(err error, p partition.Peer, m *partition.Map) error {
 	var refusal fsm.Refusal
 	switch {
 	case errors.Is(err, fsm.ErrLastCopy):
-		only := m.OnlyCopyOn(p.ID)
-		return fmt.Errorf("%w: %s alone has the latest writes of %d of %d partitions (%s): start that node again, "+
-			"or give up those writes permanently with --lose-data; each partition then continues from an older replica, "+
-			"or restarts empty if there is none",
-			admin.ErrConflict, p.Name, len(only), len(m.Table), english.List(only, func(id partition.ID) string { return fmt.Sprint(id) }))
+		return lastCopyError(p, m)
 	case errors.As(err, &refusal):
 		return fmt.Errorf("%w: %s cannot be forgotten now: %w", admin.ErrConflict, p.Name, err)
 	}
 	return err
+}
+
+// lastCopyError says what it would cost to forget a peer that has the only in-sync replica of some partitions.
+func lastCopyError(p partition.Peer, m *partition.Map) error {
+	only := m.OnlyCopyOn(p.ID)
+	partitions := fmt.Sprintf("%d of %d partitions (%s)", len(only), len(m.Table),
+		english.List(only, func(id partition.ID) string { return fmt.Sprint(id) }))
+
+	mayHaveWrittenAlone := func(id partition.ID) bool { return m.Table[id].MinInSync < 2 || len(m.Table[id].Former) == 0 }
+	if slices.ContainsFunc(only, mayHaveWrittenAlone) {
+		return fmt.Errorf("%w: %s alone has the latest writes of %s: start that node again, "+
+			"or give up those writes permanently with --lose-data; each partition then continues from an older replica, "+
+			"or restarts empty if there is none", admin.ErrConflict, p.Name, partitions)
+	}
+	return fmt.Errorf("%w: %s has the only in-sync replica of %s: start that node again, or continue without it with --lose-data; "+
+		"each partition then continues from the replica that dropped out last, which has every acknowledged write; "+
+		"writes are lost only if that replica is corrupt or incomplete, or its node has been forgotten",
+		admin.ErrConflict, p.Name, partitions)
 }
