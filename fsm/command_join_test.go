@@ -54,7 +54,7 @@ func TestAddPeerRejectsInvalidOrConflictingJoiner(t *testing.T) {
 		{"under a peer's id, by another join", nil, at(2, func(c *AddPeer) { c.JoinID = 9 }), ErrIDTaken},
 		{"under another joiner's join id", nil, at(4, func(c *AddPeer) { c.JoinID = 102 }), ErrBarred},
 		{"under an aborted join id", func(l *testLog) { l.mustPropose(1, &AbortJoin{104}) }, joiner(4), ErrBarred},
-		{"under the id of a peer that is gone", func(l *testLog) { l.mustPropose(1, &RemovePeer{2}) }, joiner(2), ErrBarred},
+		{"under the id of a peer that is gone", func(l *testLog) { l.mustPropose(1, &RemovePeer{ID: 2}) }, joiner(2), ErrBarred},
 	}
 
 	for _, c := range cases {
@@ -146,7 +146,7 @@ func TestAbortJoin(t *testing.T) {
 	if got := l.propose(1, &AbortJoin{103}); got != ErrJoined {
 		t.Fatalf("the abort after the join: %v", got)
 	}
-	l.mustPropose(1, &RemovePeer{3})
+	l.mustPropose(1, &RemovePeer{ID: 3})
 	l.mustPropose(1, &AbortJoin{103})
 }
 

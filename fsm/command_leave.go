@@ -11,12 +11,17 @@ import (
 //
 // Another active peer must remain to receive the replicas. A peer that is down may leave only if every partition has an
 // in-sync replica elsewhere.
+//
+// A peer's own leave also requires that enough nodes stay up (MinNodesUp). That is decided here, because two nodes that
+// leave at once would each count on the other. The leaver cannot simply wait instead, because it gives up its Raft vote.
 type RemovePeer struct {
-	ID partition.NodeID `json:"ID"`
+	ID      partition.NodeID `json:"ID"`
+	Scratch bool             `json:"Scratch,omitempty"` // the leaver is a scratch node, which needs only one other active peer
 }
 
 func (c *RemovePeer) apply(e *edit) Refusal {
 	leaver, ok := e.Map.Peer(c.ID)
+	isOwnLeave := c.ID == e.header.Proposer && e.Map.Level >= partition.CopiesLevel
 	switch {
 	case !ok:
 		return ErrUnknownPeer
@@ -26,10 +31,14 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 		return ErrLastPeer
 	case leaver.State != partition.Active && len(e.Map.OnlyCopyOn(c.ID)) > 0:
 		return ErrLastCopy
+	case isOwnLeave && !c.Scratch && !HasEnoughUp(e.Map.Without(c.ID)):
+		return ErrTooFewUp
 	}
 
 	e.markLeaving(c.ID)
-	if leaver.State != partition.Active {
+	if isOwnLeave { // the peer is running, even if it is still marked down
+		e.peer(c.ID).Scratch = c.Scratch
+	} else if leaver.State != partition.Active {
 		e.markForgotten(c.ID)
 	}
 	return 0
@@ -60,6 +69,7 @@ func (c *CancelLeave) apply(e *edit) Refusal {
 	p := e.peer(c.ID)
 	p.State = partition.Active
 	p.Silent = false
+	p.Scratch = false
 	e.replan = true
 	if leaver.Silent {
 		p.State = partition.Down

@@ -18,11 +18,11 @@ func TestRemovePeer(t *testing.T) {
 		{"that is unknown", func(l *testLog) { l.join(2) }, 7, ErrUnknownPeer},
 		{"that is the only one", func(*testLog) {}, 1, ErrLastPeer},
 		{"when all others are down", func(l *testLog) { l.join(2); l.mustPropose(1, &peerState{2, 1, peerDown}) }, 1, ErrLastPeer},
-		{"when all others leave", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{2}) }, 1, ErrLastPeer},
+		{"when all others leave", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{ID: 2}) }, 1, ErrLastPeer},
 		{"that is down with the last replicas", func(l *testLog) { l.join(2, 3); l.mustPropose(2, &peerState{1, 1, peerDown}) }, 1, ErrLastCopy},
 		{"that is down, with replicas elsewhere", func(l *testLog) { l.join(2, 3); l.syncTargets(); l.mustPropose(2, &peerState{3, 1, peerDown}) }, 3, 0},
 		{"that is live with the last replicas", func(l *testLog) { l.join(2) }, 1, 0},
-		{"twice", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{2}) }, 2, 0},
+		{"twice", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{ID: 2}) }, 2, 0},
 	}
 
 	for _, c := range cases {
@@ -32,7 +32,7 @@ func TestRemovePeer(t *testing.T) {
 			before := l.cloneMap()
 			proposer := l.Map.Peers[len(l.Map.Peers)-1].ID
 
-			if got := l.propose(proposer, &RemovePeer{c.id}); got != c.want {
+			if got := l.propose(proposer, &RemovePeer{ID: c.id}); got != c.want {
 				t.Fatalf("got %v, want %v", got, c.want)
 			}
 			if c.want != 0 {
@@ -59,7 +59,7 @@ func TestLeavingPeerIsDroppedWithItsLastReplica(t *testing.T) {
 		}
 	}
 
-	l.mustPropose(1, &RemovePeer{3})
+	l.mustPropose(1, &RemovePeer{ID: 3})
 	if l.Map.WantedCopies() != 2 || l.Map.Table[0].MinInSync != 1 {
 		t.Fatalf("wanted %d, minimum %d", l.Map.WantedCopies(), l.Map.Table[0].MinInSync)
 	}
@@ -95,7 +95,7 @@ func TestLeavingPeerIsDroppedWithItsLastReplica(t *testing.T) {
 func TestLeavingPeerWithoutReplicasIsDroppedAtOnce(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2)
-	l.mustPropose(1, &RemovePeer{2})
+	l.mustPropose(1, &RemovePeer{ID: 2})
 	if _, ok := l.Map.Peer(2); ok || !l.isGone(2) || l.Map.Version != 3 {
 		t.Fatalf("peers %+v, version %d", l.Map.Peers, l.Map.Version)
 	}
@@ -116,7 +116,7 @@ func TestForgetPeer(t *testing.T) {
 	}{
 		{"that is unknown", func(*testLog) {}, false, ErrUnknownPeer},
 		{"that is up", func(l *testLog) { l.join(2, 3); l.syncTargets() }, true, ErrNotDown},
-		{"that leaves and is heard", func(l *testLog) { l.join(2, 3); l.syncTargets(); l.mustPropose(1, &RemovePeer{2}) }, true, ErrNotDown},
+		{"that leaves and is heard", func(l *testLog) { l.join(2, 3); l.syncTargets(); l.mustPropose(1, &RemovePeer{ID: 2}) }, true, ErrNotDown},
 		{"that is down, with replicas elsewhere", func(l *testLog) { l.join(2, 3); l.syncTargets(); down(l, 2) }, false, 0},
 		{"that is down, with replicas on another one that is", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2, 3); down(l, 2, 3) }, false, 0},
 		{"that is down with the last replica", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2); down(l, 2) }, false, ErrLastCopy},
@@ -194,16 +194,16 @@ func TestForgottenPeerIsStillMarkedLeavingAfterItRestarts(t *testing.T) {
 func TestPeerCannotLeaveUntilAnotherPeerHasStarted(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2)
-	if got := l.propose(1, &RemovePeer{1}); got != ErrLastPeer {
+	if got := l.propose(1, &RemovePeer{ID: 1}); got != ErrLastPeer {
 		t.Fatalf("with a peer that was only added: %v", got)
 	}
 	l.mustPropose(2, &ImportDone{})
-	l.mustPropose(1, &RemovePeer{1})
+	l.mustPropose(1, &RemovePeer{ID: 1})
 }
 
 func TestCancelLeave(t *testing.T) {
 	l := newSettledLog(t, shape{partitions: 16, nodes: 4})
-	l.mustPropose(4, &RemovePeer{4})
+	l.mustPropose(4, &RemovePeer{ID: 4})
 	l.mustPropose(4, &CancelLeave{4})
 	for i, row := range l.Map.Table {
 		if !slices.Equal(sorted(row.Target), row.InSync) || l.peerState(4) != partition.Active {
@@ -211,7 +211,7 @@ func TestCancelLeave(t *testing.T) {
 		}
 	}
 
-	l.mustPropose(4, &RemovePeer{4})
+	l.mustPropose(4, &RemovePeer{ID: 4})
 	l.mustPropose(1, &peerState{4, 1, peerDown})
 	l.mustPropose(1, &CancelLeave{4})
 	if l.peerState(4) != partition.Down {

@@ -104,7 +104,7 @@ func TestPeerIsNotMarkedDownIfUnknownLeavingOrOfAnotherIncarnation(t *testing.T)
 		t.Fatalf("an unknown peer: %v", got)
 	}
 	l.syncTargets()
-	l.mustPropose(1, &RemovePeer{2})
+	l.mustPropose(1, &RemovePeer{ID: 2})
 	l.mustPropose(1, &peerState{2, 1, peerDown})
 	if got := l.peerState(2); got != partition.Leaving {
 		t.Fatalf("the leaving peer is %v", got)

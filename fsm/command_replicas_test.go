@@ -15,7 +15,7 @@ func newThreeReplicaLog(t *testing.T) *testLog {
 	for i, in := range []ids{{1, 2, 3}, {1, 5}} {
 		l.mustPropose(1, &changeReplicas{[]partition.Change{{Partition: partition.ID(i), Epoch: 1, Primary: 1, InSync: in}}})
 	}
-	l.mustPropose(1, &RemovePeer{5})
+	l.mustPropose(1, &RemovePeer{ID: 5})
 	return l
 }
 
@@ -123,7 +123,7 @@ func TestMinInSyncRisesWhenInSyncSetIsComplete(t *testing.T) {
 			t.Fatalf("in sync %v: minimum %d, want %d", s.in, got, s.want)
 		}
 	}
-	l.mustPropose(1, &RemovePeer{3})
+	l.mustPropose(1, &RemovePeer{ID: 3})
 	if got := l.Map.Table[0].MinInSync; got != 1 {
 		t.Fatalf("with two peers wanted the minimum is %d", got)
 	}

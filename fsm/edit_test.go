@@ -68,7 +68,7 @@ func TestFeatureLevelWaitsForLastOldPeer(t *testing.T) {
 	l.mustPropose(1, &peerState{3, 1, peerDown})
 	up(2, 2, 2)
 	level(0, "one has yet to come back")
-	l.mustPropose(1, &RemovePeer{3})
+	l.mustPropose(1, &RemovePeer{ID: 3})
 	level(2, "it is gone")
 	if got := up(2, 3, 1); got != ErrOldRelease {
 		t.Errorf("the old release comes back: %v, want ErrOldRelease", got)

@@ -157,7 +157,7 @@ func diagnose(m *partition.Map, p partition.Peer, c health.Contact, silent []par
 		case c.IsBack():
 			return mark(peerBack)
 		case neverCameUp && c.Silence >= replaceAfter:
-			return &RemovePeer{p.ID}
+			return &RemovePeer{ID: p.ID}
 		case p.State == partition.Down && c.Silence >= cmp.Or(m.Settings.ReplaceAfter, replaceAfter):
 			return mark(peerReplaced)
 		}

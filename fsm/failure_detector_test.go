@@ -58,7 +58,7 @@ func TestDiagnose(t *testing.T) {
 		{"leaving and silent", in(partition.Leaving), heard(health.DownTimeout), settled, mark(peerDown)},
 		{"leaving, known to be silent", silent, heard(replaceAfter), settled, nil},
 		{"leaving, known to be silent, and heard", silent, heard(0), settled, mark(peerBack)},
-		{"added and never up", newcomer, unheard(replaceAfter), elsewhere, &RemovePeer{2}},
+		{"added and never up", newcomer, unheard(replaceAfter), elsewhere, &RemovePeer{ID: 2}},
 		{"added, not for long", newcomer, unheard(replaceAfter - 1), elsewhere, nil},
 		{"added, up, and silent since", newcomer, heard(replaceAfter), elsewhere, &peerState{2, 1, peerReplaced}},
 		{"added, with a replica in sync", newcomer, unheard(replaceAfter), settled, &peerState{2, 1, peerReplaced}},

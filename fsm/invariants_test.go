@@ -98,7 +98,7 @@ func (h *history) draw(by *partition.NodeID) command {
 	case 6:
 		return &Stay{rapid.Uint64Range(0, 2).Draw(h.T, "join")}
 	case 7:
-		return &RemovePeer{h.node("id")}
+		return &RemovePeer{ID: h.node("id"), Scratch: rapid.Bool().Draw(h.T, "scratch")}
 	case 8, 9:
 		return &peerUp{fmt.Sprint("h", h.node("address"), ":1"), h.level(), h.zone(), h.weight()}
 	case 13:
@@ -187,7 +187,7 @@ func checkState(t rapid.TB, s *State) {
 	for _, p := range m.Peers {
 		last, ok := s.Last[p.ID]
 		if !ok || s.isGone(p.ID) || last.Incarnation > p.Incarnation && last.Result != ErrOldRelease ||
-			p.State == partition.Leaving && !m.HasCopies(p.ID) || p.Silent && p.State != partition.Leaving {
+			p.State == partition.Leaving && !m.HasCopies(p.ID) || (p.Silent || p.Scratch) && p.State != partition.Leaving {
 			t.Fatalf("peer %+v, last command %+v, gone %v", p, last, s.Gone)
 		}
 	}
@@ -206,7 +206,8 @@ func checkState(t rapid.TB, s *State) {
 		}
 		for _, id := range row.Former {
 			p, peer := m.Peer(id)
-			valid = valid && peer && p.State != partition.Leaving && !slices.Contains(row.InSync, id) && m.Level >= partition.SpreadLevel
+			mayStay := p.State != partition.Leaving || m.Level >= partition.CopiesLevel && !p.Forgotten
+			valid = valid && peer && mayStay && !slices.Contains(row.InSync, id) && m.Level >= partition.SpreadLevel
 		}
 
 		if !valid {
@@ -243,12 +244,51 @@ func checkStep(h *history, prev, next *State, by header, c command, result Refus
 	}
 
 	for i := range next.Map.Table {
+		if prev.Map.Level >= partition.CopiesLevel {
+			checkCopiesKept(h, prev.Map, i, c)
+		}
 		if prev, next := &prev.Map.Table[i], &next.Map.Table[i]; prev.LostAt() != next.LostAt() {
 			checkRestartedRow(h, partition.ID(i), prev, c)
 		} else {
 			checkRowStep(h, prev, next, h.a.Map, by, c)
 		}
 	}
+}
+
+// checkCopiesKept checks P25: a row stops listing a replica only while two others are in sync and up, if two are wanted.
+func checkCopiesKept(h *history, before *partition.Map, i int, c command) {
+	m, prev, next := h.a.Map, &before.Table[i], &h.a.Map.Table[i]
+	up := len(slices.DeleteFunc(slices.Clone(next.InSync), m.IsSilent))
+	for _, id := range slices.Concat(prev.InSync, prev.Former) {
+		if next.HasData(id) || up >= min(2, m.WantedCopies()) {
+			continue
+		}
+
+		was, _ := before.Peer(id)
+		now, _ := m.Peer(id)
+		hasDeclined := next.LostAt() != prev.LostAt() && prev.Unclean && id == prev.Primary
+		if !was.Forgotten && !now.Forgotten && !forgets(c, was) && !hasDeclined && !(up > 0 && leavesAsScratch(c, was)) {
+			h.Fatalf("%T gave up the replica on %+v: %+v became %+v\npeers %+v", c, was, *prev, *next, m.Peers)
+		}
+	}
+}
+
+// forgets reports whether a command removes a peer by force.
+func forgets(c command, p partition.Peer) bool {
+	switch c := c.(type) {
+	case *ForgetPeer:
+		return c.ID == p.ID
+	case *RemovePeer:
+		return c.ID == p.ID && p.State != partition.Active
+	case *AddPeer:
+		return c.Name == p.Name
+	}
+	return false
+}
+
+func leavesAsScratch(c command, p partition.Peer) bool {
+	leave, ok := c.(*RemovePeer)
+	return p.Scratch || ok && leave.ID == p.ID && leave.Scratch
 }
 
 // checkRestartedRow checks a partition that lost data: an operator gave it up, and it is empty only if it had no
@@ -306,7 +346,12 @@ func checkRowStep(h *history, prev, next *partition.Row, m *partition.Map, by he
 	}
 
 	_, configures := c.(*ChangeSettings)
-	if next.MinInSync > prev.MinInSync && (!moved && !configures || len(next.InSync) < m.WantedCopies()) {
+	isComplete := (moved || configures) && len(next.InSync) >= m.WantedCopies()
+	hasSecondCopy := m.Level >= partition.CopiesLevel && len(next.InSync) >= 2
+	if next.MinInSync > prev.MinInSync && !isComplete && !(hasSecondCopy && next.MinInSync == 2) {
+		valid = false
+	}
+	if hasSecondCopy && m.WantedCopies() >= 3 && next.MinInSync < 2 {
 		valid = false
 	}
 	if next.MinInSync < prev.MinInSync && next.MinInSync != MinInSync(m) {

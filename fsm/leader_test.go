@@ -43,7 +43,7 @@ func TestLeavingLeaderIsRemovedOnceItsReplicasHaveMoved(t *testing.T) {
 			t.Fatal("dropped beforehand")
 		}
 
-		if err := old.Propose(c.ctx(10*time.Second), &RemovePeer{id}); err != nil {
+		if err := old.Propose(c.ctx(10*time.Second), &RemovePeer{ID: id}); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually(10*time.Second, "another leader", func() bool { return c.leader() != old })
@@ -82,7 +82,7 @@ func TestNodesLeaveUntilOneIsLeft(t *testing.T) {
 			if err := leaver.handOver(c.ctx(10 * time.Second)); err != nil {
 				t.Fatal(err)
 			}
-			if err := leaver.Propose(c.ctx(10*time.Second), &RemovePeer{id}); err != nil {
+			if err := leaver.Propose(c.ctx(10*time.Second), &RemovePeer{ID: id}); err != nil {
 				t.Fatal(err)
 			}
 
@@ -93,7 +93,7 @@ func TestNodesLeaveUntilOneIsLeft(t *testing.T) {
 		}
 
 		last := c.leader()
-		if err := last.Propose(c.ctx(10*time.Second), &RemovePeer{last.cfg.Self}); !errors.Is(err, ErrLastPeer) {
+		if err := last.Propose(c.ctx(10*time.Second), &RemovePeer{ID: last.cfg.Self}); !errors.Is(err, ErrLastPeer) {
 			t.Fatalf("the last one: %v", err)
 		}
 		if err := last.Propose(c.ctx(10*time.Second), &Departing{5}); err != nil {

@@ -25,6 +25,7 @@ const (
 	ErrNotUpgraded // the command needs a higher feature level than the cluster has
 	ErrForgotten
 	ErrTooManySchedules
+	ErrTooFewUp
 )
 
 var refusals = [...]string{
@@ -45,6 +46,7 @@ var refusals = [...]string{
 	ErrNoZone:      "this node has no zone, but every node of the cluster has one: start it with its zone, such as --zone eu-1a",
 	ErrNotUpgraded: "a node of the cluster runs an older release: upgrade it first",
 	ErrForgotten:   "the node was removed permanently, by dht forget or by another node with its name",
+	ErrTooFewUp:    "too few nodes would stay up",
 
 	ErrTooManySchedules: "the cluster already monitors the maximum number of backup repositories: drop one with dht status --clear-backup REPOSITORY",
 }

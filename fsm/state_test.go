@@ -46,7 +46,7 @@ func TestApplyRejectsStaleCommandNumberOrIncarnation(t *testing.T) {
 func TestRefusedCommandIsRecorded(t *testing.T) {
 	l := newTestLog(t, 4)
 	before := l.cloneMap()
-	if got := l.propose(1, &RemovePeer{1}); got != ErrLastPeer {
+	if got := l.propose(1, &RemovePeer{ID: 1}); got != ErrLastPeer {
 		t.Fatalf("got %v", got)
 	}
 	if l.Map.Version != before.Version {

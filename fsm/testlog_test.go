@@ -158,8 +158,8 @@ func busyState(t testing.TB, q int) *State {
 	l.mustPropose(1, &AbortJoin{77})
 	l.mustPropose(1, &peerState{4, 1, peerDown})
 	l.join(6)
-	l.mustPropose(1, &RemovePeer{6})
-	l.mustPropose(1, &RemovePeer{3})
-	l.propose(5, &RemovePeer{9})
+	l.mustPropose(1, &RemovePeer{ID: 6})
+	l.mustPropose(1, &RemovePeer{ID: 3})
+	l.propose(5, &RemovePeer{ID: 9})
 	return l.State
 }

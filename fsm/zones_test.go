@@ -91,7 +91,7 @@ func TestZoneIsRequiredOnceEveryPeerHasOne(t *testing.T) {
 	l.mustPropose(1, without(l)) // allowed, because peer 3 still has no zone
 	for _, finish := range map[string]func(l *testLog){
 		"the last one reports its zone": func(l *testLog) { l.reportZone(3, "c") },
-		"the last one leaves":           func(l *testLog) { l.mustPropose(1, &RemovePeer{3}) },
+		"the last one leaves":           func(l *testLog) { l.mustPropose(1, &RemovePeer{ID: 3}) },
 	} {
 		l := newZonedLog(t)
 		finish(l)

@@ -68,6 +68,13 @@ type Peer struct {
 	BringsKeys bool `json:"brings_keys,omitempty"`
 }
 
+// Without returns a copy of the map that lacks a peer, for counting the remaining peers. Its rows are unchanged.
+func (m *Map) Without(id NodeID) *Map {
+	rest := *m
+	rest.Peers = slices.DeleteFunc(slices.Clone(m.Peers), func(p Peer) bool { return p.ID == id })
+	return &rest
+}
+
 // MaxWeight is the highest Peer.Weight.
 const MaxWeight = 1000
 
