@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -107,9 +108,13 @@ func startLocked(t *testing.T, n *clitest.Node, script string, flags ...string) 
 	}
 }
 
+// slowTTL gives a job that has lost its lock enough time to handle SIGTERM on a busy machine.
+const slowTTL = "--ttl=5s"
+
 func TestLockLossTerminatesCommand(t *testing.T) {
+	t.Parallel()
 	n := dht.StartNode(t, nil, "--name", "peer1")
-	result := startLocked(t, n, `trap 'echo signalled; exit 0' TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done`)
+	result := startLocked(t, n, `trap 'echo signalled; exit 0' TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done`, slowTTL)
 	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
 	got := <-result
 	got.Expect(t, "the command whose lock was lost", cli.ExitError, "signalled\n")
@@ -131,26 +136,31 @@ func TestLockForwardsSignals(t *testing.T) {
 const childScript = `sh -c 'trap "echo child stopped; exit" TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done' sh "$1" 2>/dev/null; true`
 
 func TestLockStopsChildrenOfCommand(t *testing.T) {
+	t.Parallel()
 	n := dht.StartNode(t, nil, "--name", "peer1")
-	result := startLocked(t, n, childScript)
+	result := startLocked(t, n, childScript, slowTTL)
 	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
 	(<-result).Expect(t, "the lock is lost", cli.ExitError, "child stopped\n")
 }
 
-// After Ctrl-C, a worker must not get more time without the lock.
-func TestWaitForCleanupEndsWhenLockIsLost(t *testing.T) {
-	self, err := os.FindProcess(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
+// The lock expires a tenth of its TTL after the client has reported it as lost.
+func TestLockLossKillsCommandThatIsSlowToStop(t *testing.T) {
+	t.Parallel()
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	result := startLocked(t, n, `trap 'sleep 4; echo still running' TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done`)
+	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
+	(<-result).Expect(t, "the lock is lost", cli.ExitError, "")
+}
+
+func TestLockLossStopsWorkerWhoseParentHasExited(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux shows the environment of other processes")
 	}
-	lost, lose := context.WithCancel(t.Context())
-	lose()
-	signals := make(chan os.Signal, 1)
-	signals <- syscall.SIGTERM
-	awaitCleanup(lost, processTree{self.Pid: self}, signals, time.Now().Add(time.Minute))
-	if len(signals) == 0 {
-		t.Error("it waited until SIGTERM, want it to return because the lock is lost")
-	}
+	t.Parallel()
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	result := startLocked(t, n, `( (`+childScript+`) & ); sleep 60`, slowTTL)
+	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
+	(<-result).Expect(t, "the lock is lost", cli.ExitError, "child stopped\n")
 }
 
 func TestLockCommandDetectsHeldLockWithWriteOnlyToken(t *testing.T) {

@@ -24,5 +24,11 @@ func listProcesses() (all []processEntry) {
 	return all
 }
 
+// hasEnvironment returns false. Reading another process's environment is implemented only for Linux.
+func hasEnvironment(int, string) bool { return false }
+
+// ignoresSignal returns false. Reading a process's ignored signals is implemented only for Linux.
+func ignoresSignal(int, syscall.Signal) bool { return false }
+
 // terminateWithParent returns nil. Signalling a child when this process dies is implemented only for Linux.
 func terminateWithParent() *syscall.SysProcAttr { return nil }

@@ -1,0 +1,50 @@
+package lock
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strconv"
+	"syscall"
+)
+
+// listProcesses returns all visible processes.
+func listProcesses() (all []processEntry) {
+	entries, _ := os.ReadDir("/proc") // on error, no descendants are found
+	for _, entry := range entries {
+		id, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue
+		}
+
+		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat") // empty if the process has exited
+		afterName := stat[bytes.LastIndexByte(stat, ')')+1:]      // the name may contain anything
+		var state string
+		var parent int
+		if _, err := fmt.Sscan(string(afterName), &state, &parent); err == nil {
+			all = append(all, processEntry{id, parent, state == "Z"})
+		}
+	}
+	return all
+}
+
+// hasEnvironment reports whether a process was started with an entry in its environment.
+func hasEnvironment(id int, entry string) bool {
+	environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", id)) // empty for another user's process
+	return bytes.Contains(environment, []byte(entry))
+}
+
+// ignoresSignal reports whether a process is known to ignore a signal.
+func ignoresSignal(id int, s syscall.Signal) bool {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", id)) // empty if the process has exited
+	_, mask, _ := bytes.Cut(status, []byte("\nSigIgn:"))
+	var ignored uint64
+	_, err := fmt.Sscanf(string(mask), "%x", &ignored)
+	return err == nil && ignored&(1<<(s-1)) != 0
+}
+
+// terminateWithParent returns attributes that make the kernel send SIGTERM to the child if the thread that started it
+// dies. The child may get the signal more than once, because it passes from one dying thread to the next.
+func terminateWithParent() *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+}
