@@ -19,7 +19,7 @@ func (cfg *Config) bootstrapStore(s *raftfix.Store) error {
 
 	first := &bootstrap{
 		Cluster: cfg.Cluster, Settings: *cfg.Bootstrap, Stamp: cfg.Stamp, Level: cfg.Level, Name: cfg.Name, Address: cfg.Address,
-		Zone: cfg.Zone, Weight: cfg.Weight,
+		Zone: cfg.Zone, Weight: cfg.Weight, Recovery: cfg.Recovery,
 	}
 	h := header{Proposer: cfg.Self, Incarnation: cfg.Incarnation}
 	if refusal := new(State).apply(h, first); refusal != 0 {
@@ -44,6 +44,7 @@ type bootstrap struct {
 	Address  string              `json:"Address"`
 	Zone     string              `json:"Zone,omitempty"`
 	Weight   int                 `json:"Weight,omitempty"`
+	Recovery *partition.Recovery `json:"Recovery,omitempty"`
 }
 
 // apply is reached only if the cluster already exists. State.bootstrap handles the first command.
@@ -67,6 +68,9 @@ func (s *State) bootstrap(h header, b *bootstrap) Refusal {
 			Zone: effectiveZone(b.Level, b.Zone, ""), Weight: effectiveWeight(b.Level, b.Weight, 0),
 		}},
 		Table: make([]partition.Row, b.Settings.Partitions),
+	}
+	if b.Level >= partition.RecoveryLevel {
+		s.Map.Recovery = b.Recovery
 	}
 
 	for i := range s.Map.Table {

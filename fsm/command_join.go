@@ -33,6 +33,8 @@ type AddPeer struct {
 	Address string          `json:"Address"`
 	Zone    string          `json:"Zone,omitempty"`
 	Weight  int             `json:"Weight,omitempty"`
+	// BringsKeys says that the joiner has keys which the cluster may lack.
+	BringsKeys bool `json:"BringsKeys,omitempty"`
 }
 
 func (c *AddPeer) apply(e *edit) Refusal {
@@ -75,6 +77,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 	m.Peers = slices.Insert(m.Peers, i, partition.Peer{
 		ID: c.ID, Name: c.Name, Address: c.Address, Incarnation: 1, Level: c.Level,
 		Importing: true, JoinID: c.JoinID, UpAt: e.version, Zone: zone, Weight: effectiveWeight(m.Level, c.Weight, 0),
+		BringsKeys: c.BringsKeys && m.Level >= partition.RecoveryLevel,
 	})
 	m.Stamp = max(m.Stamp, c.Stamp)
 	e.Last[c.ID] = lastCommand{Incarnation: 1}
@@ -104,13 +107,22 @@ func (c *AbortJoin) apply(e *edit) Refusal {
 }
 
 // ImportDone records that its proposer has finished merging its own keys into the cluster after a join.
-type ImportDone struct{}
+type ImportDone struct {
+	// Recovery is set if the proposer is a survivor, and this cluster either comes from the same recovery or was empty.
+	Recovery *partition.Recovery `json:"Recovery,omitempty"`
+}
 
-func (*ImportDone) apply(e *edit) Refusal {
-	if p, _ := e.Map.Peer(e.header.Proposer); p.Importing {
-		e.peer(p.ID).Importing = false
-		e.dropJoinedFounders()
+func (c *ImportDone) apply(e *edit) Refusal {
+	if p, _ := e.Map.Peer(e.header.Proposer); !p.Importing {
+		return 0
 	}
+
+	importer := e.peer(e.header.Proposer)
+	importer.Importing, importer.BringsKeys = false, false
+	if c.Recovery != nil && e.Map.Level >= partition.RecoveryLevel {
+		e.addSurvivor(*c.Recovery)
+	}
+	e.dropJoinedFounders()
 	return 0
 }
 

@@ -61,6 +61,8 @@ type Config struct {
 	// Stamp is the closed timestamp of the first map, so all writes in the new cluster get higher timestamps. It is
 	// used only with Bootstrap.
 	Stamp partition.Stamp
+	// Recovery is the first map's Recovery, or nil. It is used only with Bootstrap.
+	Recovery *partition.Recovery
 
 	// Streams carries Raft's own traffic. A server's address is its ID, formatted by NodeID.String. Close closes
 	// Streams, and with it all open streams.

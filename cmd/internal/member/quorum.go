@@ -171,6 +171,8 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 		l.err = cutOffError(call.refusal)
 	case call.refusal != "":
 		l.err = fmt.Errorf("%w: %s; this node has no connection to %s; %s", partition.ErrNodesMissing, call.refusal, formatPeers(missing), moved)
+	case len(call.uncalled) > 0:
+		l.err = fmt.Errorf("%w: %s", partition.ErrNodesMissing, describeUncalled(q.self, call.uncalled))
 	case responding+len(lateVoters) > len(voters)/2:
 		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change; this node can connect to %s, "+
 			"but requests time out: look for a CPU limit, swap, a frozen process or a bad network, on both sides",

@@ -44,4 +44,6 @@ type Bootstrap struct {
 	// HalfMerged is set if the node left a cluster before it had finished merging its keys. That cluster may have any
 	// of the keys.
 	HalfMerged partition.ClusterID `json:"half_imported,omitempty"`
+	// Recovery is set if the cluster was created by dht raft recover.
+	Recovery *partition.Recovery `json:"recovery,omitempty"`
 }

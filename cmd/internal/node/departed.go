@@ -15,8 +15,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// departed records that the node has left its cluster on request. It then serves the keys that it has kept, but is
-// not ready. Otherwise a load balancer would keep sending it that cluster's clients, most of whose keys it lacks.
+// departed records that the node has left its cluster on request. It is then not ready, even if it serves the keys that it
+// has kept. Otherwise a load balancer would keep sending it that cluster's clients, most of whose keys it lacks.
 // The mark survives restarts, and lasts until:
 //
 //   - the node joins a cluster, or another node joins it;

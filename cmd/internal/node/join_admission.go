@@ -24,9 +24,9 @@ var (
 		partition.ErrUnavailable)
 )
 
-// admission is the joiner's state machine for getting added to the other cluster (step 6 in join.go). It chooses each
-// request from the responses so far.
-type admission struct {
+// joinAdmission is the joiner's state machine for getting added to the other cluster (step 6 in join.go). It chooses
+// each request from the responses so far.
+type joinAdmission struct {
 	intent datadir.JoinIntent
 	level  partition.Level // the feature level of this node's release
 	zone   string
@@ -39,8 +39,8 @@ type admission struct {
 	moved   map[string]bool // contacts that have left the cluster
 }
 
-func newAdmission(intent datadir.JoinIntent, level partition.Level, zone string, weight int) *admission {
-	return &admission{
+func newAdmission(intent datadir.JoinIntent, level partition.Level, zone string, weight int) *joinAdmission {
+	return &joinAdmission{
 		intent:  intent,
 		level:   level,
 		zone:    zone,
@@ -51,7 +51,7 @@ func newAdmission(intent datadir.JoinIntent, level partition.Level, zone string,
 	}
 }
 
-func (a *admission) nextRequest() joinrpc.Request {
+func (a *joinAdmission) nextRequest() joinrpc.Request {
 	if a.refusal == nil && a.pending && time.Since(a.start) > addTimeout {
 		a.refusal = errTargetUnresponsive
 	}
@@ -65,14 +65,14 @@ func (a *admission) nextRequest() joinrpc.Request {
 	req.Stamp = a.intent.Stamp
 	req.Peer = &partition.Peer{
 		ID: a.intent.Membership.Node, Name: a.intent.Name, Address: a.intent.Address, Level: a.level,
-		Zone: a.zone, Weight: a.weight,
+		Zone: a.zone, Weight: a.weight, BringsKeys: a.intent.BringsKeys,
 	}
 	return req
 }
 
 // handleResponse processes the response to nextRequest. The admission is decided when the node was added (the error
 // is nil), when it never will be, or when no contact is left.
-func (a *admission) handleResponse(address string, resp joinrpc.Response, err error) (decided bool, _ error) {
+func (a *joinAdmission) handleResponse(address string, resp joinrpc.Response, err error) (decided bool, _ error) {
 	adding := a.refusal == nil
 	if err != nil {
 		mayBeAdded := adding && !errors.Is(err, wire.ErrNotSent)
@@ -106,7 +106,7 @@ func (a *admission) handleResponse(address string, resp joinrpc.Response, err er
 
 // refuse records a rejection. If an earlier Add may still take effect, the rejection is final only once the join has
 // been aborted.
-func (a *admission) refuse(cause error) (decided bool, _ error) {
+func (a *joinAdmission) refuse(cause error) (decided bool, _ error) {
 	if a.refusal == nil {
 		a.refusal = cause
 	}
@@ -115,7 +115,7 @@ func (a *admission) refuse(cause error) (decided bool, _ error) {
 
 // run calls the contacts in turn, and returns nil once the node has been added. Any error other than ctx's means that
 // the node will never be added, or that all contacts have left the cluster.
-func (a *admission) run(ctx context.Context, client *joinrpc.Client) error {
+func (a *joinAdmission) run(ctx context.Context, client *joinrpc.Client) error {
 	for i := 0; ; i++ {
 		address := a.intent.Contacts[i%len(a.intent.Contacts)]
 		resp, err := client.Call(ctx, address, a.nextRequest())

@@ -70,7 +70,7 @@ func (n *Node) mergeAll(ctx context.Context, mbr *member.Member, mg *merger.Merg
 		}
 	}
 	if mg.Intent.Announced {
-		if err := mbr.Raft.Propose(ctx, &fsm.ImportDone{}); err != nil && !errors.Is(err, fsm.ErrUnknownPeer) {
+		if err := mbr.Raft.Propose(ctx, &fsm.ImportDone{Recovery: mg.Intent.Recovery}); err != nil && !errors.Is(err, fsm.ErrUnknownPeer) {
 			return err
 		}
 	}

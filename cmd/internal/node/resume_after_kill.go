@@ -45,6 +45,12 @@ func (n *Node) resumeChange(ctx context.Context) error {
 	return err
 }
 
+// resumesChange reports whether the next start would resume a join or leave.
+func (n *Node) resumesChange() bool {
+	s := n.state.Get()
+	return n.cfg.DataDir != "" && (s.Join != nil || s.Leave != nil || s.Merge != nil)
+}
+
 // endMergeIfDone keeps a restarted joiner from merging its keys again if the cluster recorded the end of the merge
 // (fsm.ImportDone) just before the crash. From then on deletes leave no tombstones, so a second merge could resurrect
 // keys. The membership's map must be up to date.

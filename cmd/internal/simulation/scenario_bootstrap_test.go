@@ -29,14 +29,14 @@ func numberedAddresses(c *cluster, n int) (names []string) {
 var joinLists = []struct {
 	name  string
 	of    func(all []string, i int) []string
-	cycle bool // the seeds form a cycle, so no node can bootstrap alone
+	waits bool // the first node lists others, so it cannot bootstrap before they have started
 }{
 	{"the first", func(all []string, _ int) []string { return all[:1] }, false},
-	{"all", func(all []string, _ int) []string { return all }, false},
+	{"all", func(all []string, _ int) []string { return all }, true},
 	{"the others", func(all []string, i int) []string { return slices.Delete(slices.Clone(all), i, i+1) }, true},
 	{"the next", func(all []string, i int) []string { return []string{all[(i+1)%len(all)]} }, true},
-	{"itself first", func(all []string, i int) []string { return slices.Concat(all[i:], all[:i]) }, false},
-	{"a name with all addresses", func([]string, int) []string { return []string{"dht"} }, false},
+	{"itself first", func(all []string, i int) []string { return slices.Concat(all[i:], all[:i]) }, true},
+	{"a name with all addresses", func([]string, int) []string { return []string{"dht"} }, true},
 }
 
 // addresses returns where the nodes with these names are reached.
@@ -60,7 +60,7 @@ func TestBootstrapFormsOneCluster(t *testing.T) {
 			{"each when the last one is ready", []int{0, 1, 2}, 0},
 			{"the first one last", []int{2, 1, 0}, 20 * time.Second},
 		} {
-			if lists.cycle && order.Pause == 0 {
+			if lists.waits && order.Pause == 0 {
 				continue
 			}
 

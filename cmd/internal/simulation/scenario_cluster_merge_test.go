@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -12,7 +13,8 @@ import (
 )
 
 // Repeatedly, two of five nodes are cut off and restart empty. Some of them bootstrap a second cluster, and accept
-// writes. Once the network has healed, all are one cluster with all keys.
+// writes. Once the network has healed, all are one cluster with all keys. A second cluster of both nodes needs an
+// operator for that.
 func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 	t.Parallel()
 	s := soak.Seed(t)
@@ -65,6 +67,13 @@ func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 					for _, f := range heal {
 						f()
 					}
+					if first := names[away[0]]; slices.Contains(c.node(first).Peers(), names[away[1]]) && len(c.node(first).Peers()) == 2 {
+						c.awaitNotReady(first, "second cluster")
+						c.eventually(time.Minute, "joined", func() error {
+							_, err := c.tryJoin(first, names[there[0]])
+							return err
+						})
+					}
 					c.eventually(time.Minute, "one cluster", func() error {
 						for _, name := range names {
 							m := c.node(name).Ring()
@@ -84,7 +93,8 @@ func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 	}
 }
 
-// a has restarted empty and cannot reach its cluster, so it bootstraps another one, and d joins it.
+// a has restarted empty and cannot reach its cluster, so it bootstraps another one, and d joins it. The second cluster
+// has keys, so an operator must move d. Then a is alone, and follows by itself.
 //
 //test:race
 func TestSecondClusterMergesOnceReachable(t *testing.T) {
@@ -119,6 +129,7 @@ func TestSecondClusterMergesOnceReachable(t *testing.T) {
 			return nil
 		})
 		time.Sleep(2 * node.DiscoveryInterval) // until d has the redirect: after its own join it sleeps for up to 1.5 intervals
+		c.join("d", "b")
 
 		all := []string{"a", "b", "c", "d"}
 		c.awaitOneCluster(all...)
@@ -243,8 +254,36 @@ func TestAccidentalSecondClusterMergesWithOriginalAfterRestart(t *testing.T) {
 			return nil
 		})
 		time.Sleep(2 * node.DiscoveryInterval) // until d has the redirect: after its own join it sleeps for up to 1.5 intervals
+		c.join("d", "b")
 
 		c.awaitOneCluster("a", "b", "c", "d")
 		c.expect("k", "v", "a", "b", "c", "d")
 	})
+}
+
+func TestEmptySecondClusterMergesByItself(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		heal := c.startSecondCluster()
+		heal()
+		c.awaitNotReady("a", "")
+		time.Sleep(2 * node.DiscoveryInterval) // until d has the redirect
+		c.awaitOneCluster("a", "b", "c", "d")
+	})
+}
+
+// startSecondCluster starts a cluster of a, b and c. Then a restarts empty and cut off, and forms a second cluster with d.
+func (c *cluster) startSecondCluster() (heal func()) {
+	for _, name := range abc {
+		c.start(name, withJoin("a:1"))
+	}
+	c.awaitVoters(abc)
+
+	c.kill("a")
+	healA, healD := c.cutOff("a", "b", "c"), c.cutOff("d", "b", "c")
+	c.start("a", withJoin("a:1"))
+	c.start("d", withJoin("a:1"))
+	return func() {
+		healA()
+		healD()
+	}
 }

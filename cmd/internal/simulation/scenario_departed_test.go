@@ -19,6 +19,7 @@ import (
 func TestDepartedNodeStaysNotReadyAcrossRestarts(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
+		c.options = append(c.options, serveAfterLeave)
 		m := startMachines(c, dir, "a", "b", "c")
 		c.joinFirst(m.names)
 		c.putAll("a", numbered("k", 30), "old")
@@ -89,6 +90,9 @@ func TestDepartedNodeStaysNotReadyIfDiscoveryPollOutlastsLeave(t *testing.T) {
 	})
 }
 
+// serveAfterLeave is the option for --retire-on-leave=false.
+func serveAfterLeave(cfg *Config) { cfg.ServeAfterLeave = true }
+
 // standAlone runs dht leave --alone.
 func (c *cluster) standAlone(name string) {
 	c.t.Helper()
@@ -103,6 +107,7 @@ func (c *cluster) standAlone(name string) {
 func TestNodeIsMarkedDepartedAfterInterruptedOrLegacyLeave(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
+		c.options = append(c.options, serveAfterLeave)
 		m := startMachines(c, dir, "a", "b", "c")
 		c.joinFirst(m.names)
 		left := func(name string) {

@@ -120,7 +120,7 @@ func TestDiscoveryStopsOnOperatorCommand(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		b := c.open("b", withJoin("a:1"))
 		time.Sleep(manyPolls)
-		c.leave("b") // it is in no cluster, and will serve alone
+		c.standAlone("b")
 		if err := b.Ready(); err != nil {
 			t.Errorf("after a leave: %v", err)
 		}
@@ -158,7 +158,7 @@ func TestNodeJoinsConfiguredAddressesRatherThanItsFormerCluster(t *testing.T) {
 		c.expectPeers("x", "c")
 
 		// Nor does a cluster follow a node that an operator moves.
-		c.start("m", withJoin("m:1", "n:1"))
+		c.open("m", withJoin("m:1", "n:1"))
 		c.start("n", withJoin("m:1", "n:1"))
 		time.Sleep(manyPolls)
 		c.join("n", "a")

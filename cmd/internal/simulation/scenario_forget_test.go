@@ -40,7 +40,7 @@ func TestForgetRemovesDownPeer(t *testing.T) {
 		errIs(t, err, partition.ErrUnavailable)
 		_, err = c.forget("c", "a", true)
 		errIs(t, err, partition.ErrUnavailable)
-		if _, err = c.tryJoin("c", "a"); !errors.Is(err, admin.ErrConflict) || !strings.Contains(err.Error(), "dht leave --addr THIS_NODE makes the node") {
+		if _, err = c.tryJoin("c", "a"); !errors.Is(err, admin.ErrConflict) || !strings.Contains(err.Error(), "run dht leave --addr THIS_NODE") {
 			t.Errorf("c joins again before it has left: got %v, want a word on what to do", err)
 		}
 		c.leave("c")

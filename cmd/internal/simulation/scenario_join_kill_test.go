@@ -20,7 +20,7 @@ func TestJoinSurvivesKillAtAnyStep(t *testing.T) {
 			m.fill("a", theirs, append(numbered("a", 8), "both")...)
 			m.fill("d", own, numbered("d", 4)...)
 		},
-		change: func(m *machines) { _, joined = m.c.tryJoinOf(m.c.node("d"), "b") },
+		change: func(m *machines) { _, joined = tryJoinLosingData(m.c.node("d"), "b") },
 		after: func(m *machines) {
 			c := m.c
 			switch alone := len(c.node("d").Peers()) == 1; {
@@ -33,7 +33,7 @@ func TestJoinSurvivesKillAtAnyStep(t *testing.T) {
 				for key, value := range theirs {
 					c.expect(key, value, members...)
 				}
-				c.join("d", "a")
+				c.joinLosingData("d", "a")
 			}
 
 			m.expectCluster(theirs, all...)

@@ -115,7 +115,7 @@ func TestLaterWriteWinsAtEachMomentOfAJoin(t *testing.T) {
 						c.put(later, key, "later")
 					})
 				}
-				c.join("joiner", "target")
+				c.joinLosingData("joiner", "target")
 				writers.Wait()
 
 				c.expectAll(keys, "later", "target")
@@ -359,26 +359,25 @@ func TestJoinKeepsKeysOfSoleReplicaWithCorruptLog(t *testing.T) {
 }
 
 func TestStatusCountsValuesThatAMergeReplaced(t *testing.T) {
+	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
-		for _, name := range []string{"a", "b", "c"} {
-			c.open(name, withJoin("a:1", "b:1", "c:1"))
+		m := newMachines(c, dir, "a", "b", "c")
+		for _, name := range m.names {
+			m.open(name, withJoin("a:1", "b:1", "c:1"))
 		}
 		c.awaitOneCluster("a", "b", "c")
 		c.awaitVoters([]string{"a", "b", "c"})
-		c.putAll("b", []string{"k1", "k2"}, "first")
+		c.putAll("b", c.keyOfEach(), "first")
 		if notes := strings.Join(c.status("b").Notes, "\n"); strings.Contains(notes, "merged") {
 			t.Errorf("after joins without conflicts, the status notes: %s", notes)
 		}
 
-		c.kill("a")
-		heal := c.cutOff("a", "b", "c")
-		c.start("a", withJoin("a:1", "b:1", "c:1"))
-		c.putAll("a", []string{"k1", "k2", "k3"}, "second")
-		time.Sleep(time.Second)
-		c.put("b", "k3", "third")
-		heal()
-		time.Sleep(20 * time.Second)
+		c.standAlone("a")
+		c.putAll("a", c.keys("a")[:2], "second")
+		c.stop("a")
+		m.open("a", withJoin("b:1"))
 		c.awaitOneCluster("a", "b", "c")
-		expectWords(t, strings.Join(c.status("b").Notes, "\n"), "a merged", "replaced 2 of", "dropped 1 of")
+		time.Sleep(time.Second) // until a's join has returned
+		expectWords(t, strings.Join(c.status("b").Notes, "\n"), "a merged", "replaced 2 of", "dropped 0 of")
 	})
 }

@@ -236,7 +236,7 @@ func (c *cluster) failJoinThatIsAddedLate() {
 		}
 	})
 
-	_, err := c.tryJoin("x", leader)
+	_, err := tryJoinLosingData(x, leader)
 	errIs(c.t, err, partition.ErrUnavailable)
 	heal()
 	c.eventually(time.Minute, "added late", func() error {
@@ -264,7 +264,7 @@ func TestJoinThatFailedIsNotCompletedWhenClusterAddsNodeLate(t *testing.T) {
 			c.expect("k", "of the cluster", "a")
 		}
 
-		c.join("x", "a")
+		c.joinLosingData("x", "a")
 		m.expectCluster(map[string]string{"k": "of x"}, "a", "b", "x")
 	})
 }

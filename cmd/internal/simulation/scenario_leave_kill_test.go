@@ -17,6 +17,7 @@ func TestLeaveSurvivesKillAtAnyStep(t *testing.T) {
 		nodes: "abcd",
 		actor: "d",
 		before: func(m *machines) {
+			m.leaveAtOnce("d")
 			m.formCluster(all...)
 			m.fill("b", data, numbered("k", 16)...)
 		},
@@ -31,6 +32,7 @@ func TestLeaveOfTwoSurvivesKillAtAnyStep(t *testing.T) {
 		nodes: "ab",
 		actor: "a",
 		before: func(m *machines) {
+			m.leaveAtOnce("a")
 			m.c.join("a", "b")
 			m.fill("b", data, numbered("k", 12)...)
 		},
@@ -43,9 +45,8 @@ func TestRetirementSurvivesKillAtAnyStep(t *testing.T) {
 	data := make(map[string]string)
 	var left <-chan error
 	scenario{
-		nodes:         "abc",
-		actor:         "c",
-		retireOnLeave: true,
+		nodes: "abc",
+		actor: "c",
 		before: func(m *machines) {
 			m.formCluster(m.names...)
 			m.fill("b", data, numbered("k", 12)...)
@@ -55,9 +56,19 @@ func TestRetirementSurvivesKillAtAnyStep(t *testing.T) {
 		change: func(*machines) { <-left },
 		after: func(m *machines) {
 			m.c.expectPeers("a", "b")
+			m.c.expectRetired("c")
+			m.c.standAlone("c")
 			m.expectLeftOrStayed("c", data, m.names...)
 		},
 	}.run(t, fixedRole("the leaver", "c"), fixedRole("everybody", "a", "b", "c"))
+}
+
+// leaveAtOnce restarts a node so that it will not retire. Most steps of its leave would otherwise be the heartbeats while
+// it sheds its clients.
+func (m *machines) leaveAtOnce(name string) {
+	m.c.options = append(m.c.options, serveAfterLeave)
+	m.stop([]string{name})(name)
+	m.c.awaitReady(m.c.node(name))
 }
 
 // leave has a node leave, or try to.
@@ -78,10 +89,6 @@ func (m *machines) expectLeftOrStayed(leaver string, data map[string]string, all
 		return
 	}
 	m.expectCluster(data, stay...)
-	if m.retireOnLeave {
-		c.expectRetired(leaver)
-		c.standAlone(leaver)
-	}
 	kept := c.keys(leaver)
 	for _, key := range kept {
 		c.expect(key, data[key], leaver)
@@ -106,6 +113,7 @@ func TestLeaveSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 		actor: "d",
 		down:  2 * time.Minute,
 		before: func(m *machines) {
+			m.leaveAtOnce("d")
 			m.formCluster(all...)
 			m.fill("b", data, numbered("k", 16)...)
 		},
@@ -122,6 +130,7 @@ func TestLeaveOfTwoSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 		actor: "b",
 		down:  2 * time.Minute,
 		before: func(m *machines) {
+			m.leaveAtOnce("b")
 			m.c.join("b", "a")
 			m.fill("b", data, numbered("k", 12)...)
 			for !m.c.isLeader("b") {
@@ -145,6 +154,7 @@ func TestCancelLeaveSurvivesKillAtAnyStep(t *testing.T) {
 		nodes: "abcd",
 		actor: "d",
 		before: func(m *machines) {
+			m.leaveAtOnce("d")
 			m.formCluster(all...)
 			m.fill("b", data, numbered("k", 16)...)
 			m.c.net.slow(2 * time.Millisecond)

@@ -25,14 +25,13 @@ var (
 	retiredReason = node.ErrLeft.Error() + "; until then " + admin.ErrRetired.Error()
 )
 
-// withRetiringNodes runs a test on a cluster of a, b and c, which have Config.RetireOnLeave.
+// withRetiringNodes runs a test on a cluster of a, b and c, which have disks, and therefore retire when they leave.
 func withRetiringNodes(t *testing.T, test func(*cluster, *machines)) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		c.partitions = 4
 		m := newMachines(c, dir, "a", "b", "c")
-		m.retireOnLeave = true
 		m.openAll()
 		c.joinFirst(m.names)
 		test(c, m)
@@ -183,7 +182,7 @@ func TestRetiringNodeDrainsConnectionsWithoutFailingRequests(t *testing.T) {
 
 func TestRetiringNodeResumesDrainingAfterCrash(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, m *machines) {
-		m.retireOnLeave = false // the leave goes on as it began
+		c.options = append(c.options, serveAfterLeave) // the leave goes on as it began
 		c.leaveAndCrash(m, "c", false)
 		c.awaitNotReady("c", leavingReason)
 
@@ -271,13 +270,17 @@ func TestNodeStaysRetiredUntilMadeStandaloneOrJoined(t *testing.T) {
 	})
 }
 
+func TestMemberThatMovesToAnotherClusterServesThere(t *testing.T) {
+	withRetiringNodes(t, func(c *cluster, _ *machines) {
+		c.start("x")
+		c.join("c", "x")
+		c.connect("c").expectServed(false)
+	})
+}
+
 func TestNodeThatLeavesWithoutRetiringKeepsServing(t *testing.T) {
 	for name, depart := range map[string]func(*cluster, *machines){
 		"alone": func(c *cluster, _ *machines) { c.standAlone("c") },
-		"joiner": func(c *cluster, _ *machines) {
-			c.start("x")
-			c.join("c", "x")
-		},
 		"forgotten": func(c *cluster, m *machines) {
 			start := m.kill([]string{"c"})
 			c.eventually(time.Minute, "forget", func() error {
@@ -285,10 +288,10 @@ func TestNodeThatLeavesWithoutRetiringKeepsServing(t *testing.T) {
 				return err
 			})
 			start("c")
-			c.leave("c")
+			c.standAlone("c")
 		},
 		"left earlier": func(c *cluster, m *machines) {
-			for _, m.retireOnLeave = range []bool{false, true} {
+			for _, c.options = range [][]func(*Config){{serveAfterLeave}, nil} {
 				m.stop([]string{"c"})("c")
 				c.leave("c")
 			}

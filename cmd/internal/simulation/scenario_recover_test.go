@@ -45,6 +45,7 @@ func TestRecoveredNodeReportsMissingPartitions(t *testing.T) {
 		}
 
 		c.recover("n3", len(missing))
+		c.acceptLoss("n3")
 		c.awaitReady(c.nodes["n3"])
 		for _, k := range all {
 			want := "v"
@@ -232,6 +233,7 @@ func TestRemovedNodeCanRecoverItsDataWhenAllPeersAreDown(t *testing.T) {
 				m.kill(m.names)("c")
 				c.awaitQuorumLoss("c")
 				c.recover("c", 0)
+				c.acceptLoss("c")
 				c.expectAll(all, "v", "c")
 
 				// The others come back after all. Their cluster has lost nothing, and continues.
@@ -263,7 +265,7 @@ func TestNodeRecoveredDuringMergeLosesNothing(t *testing.T) {
 			c.joinFirst([]string{"a", "b", "c"})
 			c.putAll("a", numbered("old", 100), "v")
 
-			c.leave("c")
+			c.standAlone("c")
 			all := slices.Concat(c.keys("c"), numbered("k", 3000))
 			c.putAll("c", all[len(all)-3000:], "v")
 
@@ -276,6 +278,7 @@ func TestNodeRecoveredDuringMergeLosesNothing(t *testing.T) {
 					t.Fatal(err)
 				}
 				errIs(t, <-joined, partition.ErrUnavailable)
+				c.acceptLoss("c")
 			} else {
 				raft := datadir.RaftDir(dir, c.node("c").Membership().Record.Generation)
 				c.stop("c")

@@ -168,7 +168,7 @@ func TestRejoinWithWipedDirSurvivesKill(t *testing.T) {
 	})
 }
 
-func TestDelayedRejoinMergesWrites(t *testing.T) {
+func TestDelayedRejoinMergesWritesIfOperatorAcceptsLoss(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startMembers(abc)
 		c.kill("c")
@@ -186,12 +186,28 @@ func TestDelayedRejoinMergesWrites(t *testing.T) {
 			t.Error("c is still ready in a second cluster")
 		}
 		time.Sleep(10 * time.Second)
+		c.joinLosingData("d", "a")
+		c.joinLosingData("c", "a")
 		all := []string{"a", "b", "c", "d"}
 		c.awaitOneCluster(all...)
 		for key, want := range map[string]string{"k": "v", "only here": "from c", "later there": "from a", "later here": "from c"} {
 			c.expect(key, want, all...)
 		}
 		log.expect(t, "WARN", "second cluster")
+	})
+}
+
+func TestDelayedRejoinMergesDisjointWritesOfScratchNode(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startMembers(abc)
+		c.kill("c")
+		heal := c.cutOff("c", "a", "b")
+		c.start("c")
+		c.put("c", "only here", "v")
+		heal()
+		time.Sleep(10 * time.Second)
+		c.awaitOneCluster(abc...)
+		c.expectAll([]string{"k", "only here"}, "v", abc...)
 	})
 }
 
@@ -207,8 +223,9 @@ func TestDelayedRejoinLogsConflicts(t *testing.T) {
 		c.putAll("a", []string{"x", "y"}, "from a")
 		heal()
 		time.Sleep(10 * time.Second)
-		c.awaitOneCluster(abc...)
-		log.expect(t, "WARN", "replaced_in_cluster=1", "dropped_here=2")
+		log.expect(t, "WARN", "both sides have written the key")
+		c.expectNoKeys("c")
+		c.expect("k", "v", "a", "b")
 	})
 }
 
@@ -271,7 +288,7 @@ func TestAutomaticRejoinDoesNotOverrideOperatorActions(t *testing.T) {
 			disk := func(cfg *Config) { cfg.DataDir = dir }
 			c.kill("c")
 			c.open("c", disk)
-			c.leave("c")
+			c.standAlone("c")
 			c.expectAlone("c")
 			c.stop("c")
 			c.open("c", disk)

@@ -9,6 +9,9 @@ func (s *evaluation) isRejecting(node status.NodeStatus) bool {
 }
 
 func (s *evaluation) reportRejections() {
+	if s.uncalled != "" {
+		s.addReason("%s", s.uncalled)
+	}
 	for _, node := range s.Nodes {
 		if s.isRejecting(node) {
 			s.addReason("%s, but the node at its address %s is running, and rejects connections from %s; %s",

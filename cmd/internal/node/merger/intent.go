@@ -23,6 +23,8 @@ type Intent struct {
 	Deletes bool `json:"deletes,omitempty"`
 	// Version is the cluster's ring version at the join; 0 if an earlier release started the merge.
 	Version partition.Version `json:"version,omitempty"`
+	// Recovery is what the node reports to Cluster at the end of the merge: see fsm.ImportDone. It may be nil.
+	Recovery *partition.Recovery `json:"recovery,omitempty"`
 }
 
 // Fate says whether the cluster still has the data that a partition held at the join. It matters for records that a

@@ -1,0 +1,38 @@
+package partition
+
+import "slices"
+
+// RecoveryLevel records in the map which keys a cluster may still receive: Map.Recovery and Peer.BringsKeys.
+const RecoveryLevel Level = 14
+
+// Recovery describes a cluster that is rebuilt from the survivors of a quorum loss. A survivor has only some partitions,
+// so the cluster must not call the other partitions' keys missing while a further survivor may bring them. A Recovery
+// is never edited in place.
+type Recovery struct {
+	From       ClusterID `json:"from"`       // the cluster that lost its quorum
+	Partitions int       `json:"partitions"` // the partition count of From, which may differ from this cluster's
+	// Lacking lists the partitions of From of which no survivor has brought an in-sync replica, in ascending order.
+	Lacking []ID `json:"lacking,omitempty"`
+	// Accepted is true once an operator has accepted the loss of the lacking partitions, which are then served.
+	Accepted bool `json:"accepted,omitempty"`
+}
+
+// IsWaiting reports whether the cluster refuses some keys until another survivor has joined. r may be nil.
+func (r *Recovery) IsWaiting() bool { return r != nil && !r.Accepted && len(r.Lacking) > 0 }
+
+// Lacks reports whether key belongs to a lacking partition.
+func (r *Recovery) Lacks(key []byte) bool {
+	_, found := slices.BinarySearch(r.Lacking, Of(key, r.Partitions))
+	return found
+}
+
+// AwaitedImporter returns a peer, other than except, that is still importing keys which the cluster may lack. Until the
+// import ends, a key that looks missing may exist. A peer that was removed imports nothing more.
+func (m *Map) AwaitedImporter(except NodeID) (Peer, bool) {
+	for i := range m.Peers {
+		if p := &m.Peers[i]; p.BringsKeys && p.State != Leaving && p.ID != except {
+			return *p, true
+		}
+	}
+	return Peer{}, false
+}
