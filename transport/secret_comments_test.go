@@ -12,14 +12,14 @@ import (
 )
 
 func TestCommentLineIsNotAcceptedAsSecret(t *testing.T) {
-	const secret = "0123456789abcdef0123456789abcdef"
+	const secret, otherSecret = "0123456789abcdef0123456789abcdef", "fedcba9876543210fedcba9876543210"
 	for _, comment := range []string{"# Ansible managed", "\uFEFF# rotated in 2026", "  #managed-by-puppet", "################"} {
 		synctest.Test(t, func(t *testing.T) {
 			network := pipenet.New()
 			b := newAddressBook()
 			n := startWithCredentials(t, network, b, 1, transport.CredentialsConfig{Secret: comment + "\r\n" + secret + "\n# v2\n"})
 			peer := startWithCredentials(t, network, b, 2, transport.CredentialsConfig{Secret: secret})
-			stranger := startWithCredentials(t, network, b, 3, transport.CredentialsConfig{Secret: comment})
+			stranger := startWithCredentials(t, network, b, 3, transport.CredentialsConfig{Secret: comment + "\r\n" + otherSecret})
 
 			expectConnectivity(t, n, peer)
 			if _, _, err := stranger.Visit(t.Context(), n.id.Address, nil); err == nil {
@@ -27,6 +27,9 @@ func TestCommentLineIsNotAcceptedAsSecret(t *testing.T) {
 			}
 			if _, _, err := n.Visit(t.Context(), stranger.id.Address, nil); err == nil {
 				t.Errorf("%q is accepted from a callee", comment)
+			}
+			if _, err := transport.NewCredentials(transport.CredentialsConfig{Secret: comment}); err == nil {
+				t.Errorf("%q is accepted as the only secret", comment)
 			}
 		})
 	}

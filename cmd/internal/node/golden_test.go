@@ -14,6 +14,6 @@ func TestGoldenFormats(t *testing.T) {
 	golden.Check(t,
 		golden.JSON[datadir.State]("state"),
 		golden.JSON[storedSettings]("settings"),
-		golden.JSON[status.NodeReport]("report"),
+		golden.JSON[status.NodeReport]("report", "secret_comment"),
 	)
 }
