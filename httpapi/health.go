@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"net/http"
-	"strings"
 
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
@@ -23,7 +22,7 @@ func (s *Server) health(check func() error) handler {
 			return httpErrorf(http.StatusServiceUnavailable, "not ready: use the address of the node itself to learn why")
 		}
 
-		reason := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
+		reason := partition.Reason(err)
 		code := errcode.Unavailable
 		p := problemOf(err)
 		if p.Status == http.StatusServiceUnavailable {

@@ -3,6 +3,7 @@ package partition
 import (
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // Errors that nodes send each other. Each says whether the operation took effect. Wrap them to add the reason.
@@ -14,6 +15,8 @@ var (
 	// ErrDamaged is an ErrUnavailable caused by corruption, and lasts until an operator acts. Nodes recognize it by its
 	// text, which must not change.
 	ErrDamaged = fmt.Errorf("%w: the only replica in sync is damaged", ErrUnavailable)
+	// ErrLocked is part of an ErrUnavailable for a key that has a transaction's intent.
+	ErrLocked = errors.New("locked by a transaction")
 	// ErrNodesMissing accompanies ErrUnavailable or ErrUnknown. A retry does not help until an operator starts the
 	// missing nodes or gives them up.
 	ErrNodesMissing = errors.New("nodes are missing")
@@ -25,3 +28,6 @@ var (
 	// ErrUnknown: the operation may have taken effect, or may take effect later.
 	ErrUnknown = errors.New("outcome unknown")
 )
+
+// Reason returns the text of err without that of a leading ErrUnavailable, for messages that are not about a request.
+func Reason(err error) string { return strings.TrimPrefix(err.Error(), ErrUnavailable.Error()+": ") }

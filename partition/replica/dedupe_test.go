@@ -273,19 +273,16 @@ func TestDedupeForgetsSendersWhoseEntriesAreAllTrimmed(t *testing.T) {
 
 func TestWriteMadeAfterEndOfLogIsRejected(t *testing.T) {
 	for name, c := range map[string]struct {
-		canRewind bool
-		attempt   int
-		after     time.Duration
-		want      error
+		attempt int
+		after   time.Duration
+		want    error
 	}{
-		"first attempt":                  {true, 1, 0, partition.ErrOldID},
-		"retry":                          {true, 2, 0, partition.ErrOldID},
-		"retry at a deposed primary":     {true, 2, time.Minute, partition.ErrUnavailable},
-		"first attempt of an older node": {false, 1, 0, nil},
-		"retry of an older node":         {false, 2, 0, partition.ErrOldID},
+		"first attempt":              {1, 0, partition.ErrOldID},
+		"retry":                      {2, 0, partition.ErrOldID},
+		"retry at a deposed primary": {2, time.Minute, partition.ErrUnavailable},
 	} {
 		op := putOp(1)
-		op.MadeAfter, op.CanRewind, op.Attempt = 1, c.canRewind, c.attempt
+		op.MadeAfter, op.Attempt = 1, c.attempt
 		_, _, err := newServingPrimary(inSync(1, 2)).Propose(1, op, Lookup{}, start.Add(c.after), 1000)
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)

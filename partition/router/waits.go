@@ -36,19 +36,15 @@ func traceRemote(ctx context.Context, routes *Routes, p partition.ID, waits []la
 	}
 }
 
-// retryCause describes the wait that follows an attempt that failed with err. It inspects the error's text, because
-// different rejections share one error code between nodes.
+// retryCause describes the wait that follows an attempt that failed with err.
 func retryCause(routes *Routes, p partition.ID, err error) latency.Cause {
 	cause := latency.Cause{What: "a failover, or a connection to the primary", Primary: routes.primaryName(p)}
-	if !errors.Is(err, partition.ErrUnavailable) {
-		return cause
-	}
-
-	reason := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
-	beforeKey, _, _ := strings.Cut(reason, `"`) // drop the key, which errors put in quotes
-	cause.What = "a retry: " + beforeKey
-	if strings.Contains(reason, "locked by a transaction") {
+	switch {
+	case errors.Is(err, partition.ErrLocked):
 		cause.What = latency.Lock
+	case errors.Is(err, partition.ErrUnavailable):
+		beforeKey, _, _ := strings.Cut(partition.Reason(err), `"`) // drop the key, which errors put in quotes
+		cause.What = "a retry: " + beforeKey
 	}
 	return cause
 }

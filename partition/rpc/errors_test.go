@@ -45,6 +45,24 @@ func TestErrorKeepsKindAndText(t *testing.T) {
 	}
 }
 
+// Releases of level 13 send and match these texts.
+func TestDamageAndLocksAreRecognizedAcrossNodes(t *testing.T) {
+	for text, want := range map[string]error{
+		`the only replica in sync is damaged: partition 3`:                  partition.ErrDamaged,
+		`"k" is still locked by a transaction whose outcome depends on ...`: partition.ErrLocked,
+		`a key of the page is locked by a transaction`:                      partition.ErrLocked,
+		`cannot read "locked by a transaction" now`:                         nil,
+	} {
+		sent := fmt.Errorf("%w: %s", partition.ErrUnavailable, text)
+		err := DecodeResponse(new(Write), join(EncodeResponse(new(Write), sent)))
+		for _, cause := range []error{partition.ErrDamaged, partition.ErrLocked} {
+			if got := errors.Is(err, cause); got != (cause == want) {
+				t.Errorf("%q is %q: got %t", text, cause, got)
+			}
+		}
+	}
+}
+
 func TestMalformedResponseIsUnknownOutcome(t *testing.T) {
 	for _, body := range [][]byte{nil, {}, {0}, {0, 0}, {1}, {9, 0}, {255, 255, 255}, append(join(EncodeResponse(new(Write), nil)), 0)} {
 		if err := DecodeResponse(new(Write), body); !errors.Is(err, partition.ErrUnknown) {
