@@ -129,3 +129,21 @@ func TestKeysFailsIfCancelledByAnotherCallsBrokenConnection(t *testing.T) {
 		expectKind(t, "Keys", err, client.ErrNotDone)
 	})
 }
+
+func TestListOfKeysOnlyDecodesPlainTextAndRejectsTruncatedKey(t *testing.T) {
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", r.Header.Get("Accept"))
+		fmt.Fprint(w, "a b+\r\n%00%FF%0A\r\ntruncat")
+	})
+
+	var keys []string
+	var last error
+	for r, err := range c.List(t.Context(), client.Listing{KeysOnly: true}) {
+		if last = err; err == nil {
+			keys = append(keys, r.Key)
+		}
+	}
+	if want := []string{"a b+", "\x00\xff\n"}; !slices.Equal(keys, want) || last == nil {
+		t.Errorf("got %q and %v, want %q and an error", keys, last, want)
+	}
+}
