@@ -106,7 +106,7 @@ func TestOptionalPromptBecomesWarningInCI(t *testing.T) {
 		{"true", "restore file --overwrite", notice, cli.ExitOK},
 		{"false", "restore file --overwrite", prompt, cli.ExitError},
 		{"1", "config replicas 1", notice, cli.ExitOK},
-		{"1", "backup file --prefix k", notice, cli.ExitOK},
+		{"1", "backup file --prefix k", prompt, cli.ExitError},
 		{"true", "del --prefix k", prompt, cli.ExitError},
 	} {
 		var screen strings.Builder

@@ -16,7 +16,7 @@ type OpenedBackup struct {
 	Time    time.Time // when the backup started
 	Keys    int
 	Prefix  string // only keys with this prefix were backed up; empty for all keys
-	// Consistent is true if the backup was made with BackupOptions.Consistent, by a release after 0.6.0.
+	// Consistent is true if the backup has each transaction fully or not at all. Releases up to 0.6.0 did not record this.
 	Consistent bool
 	// Left is true if the backup was taken from a node that had left its cluster, and so contains only the keys that
 	// the node kept. Releases up to 0.7.0 did not record this.

@@ -120,9 +120,14 @@ func TestRestoreYieldsResultsInBackupOrder(t *testing.T) {
 // A parallel restore has a stream for each worker and primary, and most of them are idle.
 func TestRestoreStreamRetainsNoValuesWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		stream := restoreStream{retrier: new(fakeCluster).start(t).session().fork().longRetrier()}
+		ctx, _ := withDeadlines(t.Context())
+		s, err := new(fakeCluster).start(t).session().discover(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		stream := restoreStream{retrier: s.longRetrier()}
 		stream.pending = []savedRecord{{Record: record.Record{Key: "k", Value: []byte("v"), Version: 7}}}
-		if results, err := stream.send(t.Context(), new(Restoring).merge); len(results) != 1 || err != nil {
+		if results, err := stream.send(ctx, new(Restoring).merge); len(results) != 1 || err != nil {
 			t.Fatalf("got %v, %v", results, err)
 		}
 		for _, o := range stream.pending[:cap(stream.pending)] {

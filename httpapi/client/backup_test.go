@@ -19,6 +19,9 @@ import (
 
 const ringOfThree = `{"cluster":"c","settings":{"partitions":3},"peers":[]}`
 
+// viewless backs up a fake node that cannot open a cut, as a cluster before feature level 13 is backed up.
+var viewless = client.BackupOptions{AllowPartialTransactions: true}
+
 // makeBackup returns a backup of three partitions. The snapshot of the second breaks off twice, after a key that
 // the final attempt does not have.
 func makeBackup(t *testing.T, snapshotTime time.Time) []byte {
@@ -43,11 +46,13 @@ func makeBackup(t *testing.T, snapshotTime time.Time) []byte {
 	})
 
 	var file bytes.Buffer
-	keys, err := c.Backup(t.Context(), &file, func(partitions, of, keys int) {
+	options := viewless
+	options.Progress = func(partitions, of, keys int) {
 		if of != 3 || keys != partitions {
 			t.Errorf("progress: got %d keys of %d in %d partitions", keys, partitions, of)
 		}
-	})
+	}
+	keys, err := c.BackupWith(t.Context(), &file, options)
 	if err != nil || keys != 3 {
 		t.Fatalf("got %d keys, %v", keys, err)
 	}
@@ -98,7 +103,7 @@ func TestBackupCompressesAwayBase64Overhead(t *testing.T) {
 			base64.StdEncoding.EncodeToString(value))
 	})
 	var file bytes.Buffer
-	if _, err := c.Backup(t.Context(), &file, func(int, int, int) {}); err != nil || file.Len() > len(value)+len(value)/50 {
+	if _, err := c.BackupWith(t.Context(), &file, viewless); err != nil || file.Len() > len(value)+len(value)/50 {
 		t.Errorf("got a backup of %d bytes for a value of %d, %v", file.Len(), len(value), err)
 	}
 }
@@ -123,7 +128,7 @@ func TestBackupAndRestoreFailOverFromHungNode(t *testing.T) {
 		})
 
 		var file bytes.Buffer
-		if keys, err := hung.Backup(t.Context(), &file, func(int, int, int) {}); err != nil || keys != 1 {
+		if keys, err := hung.BackupWith(t.Context(), &file, viewless); err != nil || keys != 1 {
 			t.Fatalf("backup: got %d keys, %v", keys, err)
 		}
 
@@ -162,7 +167,7 @@ func TestBackupReportsWhyItWaits(t *testing.T) {
 			}
 			cancel()
 		}
-		if _, err := c.Backup(ctx, io.Discard, func(int, int, int) {}); !errors.Is(err, context.Canceled) {
+		if _, err := c.BackupWith(ctx, io.Discard, viewless); !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v", err)
 		}
 	})

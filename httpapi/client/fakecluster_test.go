@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -60,6 +61,10 @@ func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	if r.URL.Path == "/dht/backup" {
+		json.NewEncoder(w).Encode(openedCut{ID: "1", Views: slices.Repeat([]string{"view"}, fakePartitions)})
+		return
+	}
 	if r.URL.Path != "/db" {
 		ring := Ring{Cluster: "c"}
 		ring.Settings.Partitions = fakePartitions
@@ -69,7 +74,10 @@ func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		for i := range 3 {
 			ring.Peers = append(ring.Peers, Peer{ID: fakeNode(i), Address: fakeNode(i)})
 		}
-		json.NewEncoder(w).Encode(ring)
+		json.NewEncoder(w).Encode(struct {
+			Ring
+			Level partition.Level `json:"level"`
+		}{ring, minLevel})
 		return
 	}
 	if r.URL.Query().Has("limit") {

@@ -37,8 +37,12 @@ func newFakeStore(lines ...string) *fakeStore {
 }
 
 func (f *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/dht/clock" {
+		fmt.Fprintf(w, `{"microseconds":%d}`, time.Now().UnixMicro())
+		return
+	}
 	if r.URL.Path != "/db" {
-		io.WriteString(w, `{"cluster":"c","settings":{"partitions":3}}`)
+		io.WriteString(w, `{"cluster":"c","level":14,"settings":{"partitions":3}}`)
 		return
 	}
 

@@ -32,11 +32,11 @@ func (w *workload) backUpBank(ctx context.Context, c *clients.Client) {
 
 // backUp takes a consistent backup and checks the account balances in it.
 func (w *workload) backUp(ctx context.Context, through *member, prefix string) error {
-	args := []string{"--consistent"}
+	var args []string
 	if prefix != "" {
 		args = append(args, "--prefix", prefix)
 	}
-	records, err := harness.BackupContext(ctx, *through.listenAddr.Load(), w.dir, args...)
+	records, err := harness.Backup(ctx, *through.listenAddr.Load(), w.dir, args...)
 	w.bank.recordBackup(records, err)
 	return err
 }

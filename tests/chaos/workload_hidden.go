@@ -78,7 +78,8 @@ func (r *run) checkHiddenKeys(listed map[string]string) {
 	if r.workload.hasLargeDataSet {
 		return
 	}
-	if records, err := harness.Backup(m.Address(), r.dir); err != nil || len(records) != len(listed) {
+	records, err := harness.Backup(context.Background(), m.Address(), r.dir, "--consistent=false") // the disks may be nearly full
+	if err != nil || len(records) != len(listed) {
 		r.violation("the nodes list %d keys, and a backup has %d: %v", len(listed), len(records), err)
 	}
 }

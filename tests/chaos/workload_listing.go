@@ -31,7 +31,7 @@ func (s *faultState) newBackup(address string) *reader {
 	return &reader{"backup", "snapshot", func() ([]harness.Record, error) {
 		front, stop := harness.HidePeers(address)
 		defer stop()
-		return harness.Backup(front, s.dir)
+		return harness.Backup(context.Background(), front, s.dir, "--consistent=false") // backUpBank tests the default
 	}}
 }
 

@@ -17,15 +17,10 @@ import (
 // backupTimeout bounds dht backup, which retries for a minute while no node responds.
 const backupTimeout = 3 * time.Minute
 
-// Backup runs dht backup against the node at address (host:port), and returns the records that it wrote. The file
-// is created below dir and removed afterwards.
-func Backup(address, dir string) ([]Record, error) {
-	return BackupContext(context.Background(), address, dir)
-}
-
-// BackupContext runs dht backup with extra arguments, and returns the records that it wrote. When ctx is done, it
-// interrupts the command as Ctrl-C does.
-func BackupContext(ctx context.Context, address, dir string, args ...string) ([]Record, error) {
+// Backup runs dht backup with extra arguments against the node at address (host:port), and returns the records that it
+// wrote. The file is created below dir and removed afterwards. When ctx is done, Backup interrupts the command as Ctrl-C
+// does.
+func Backup(ctx context.Context, address, dir string, args ...string) ([]Record, error) {
 	work, err := os.MkdirTemp(dir, "backup-")
 	if err != nil {
 		return nil, err

@@ -64,6 +64,7 @@ func TestContinuousBackupSurvivesCredentialRotation(t *testing.T) {
 	t.Setenv("DHT_CA", "ca")
 	t.Setenv("DHT_CERT", "cert")
 	t.Setenv("DHT_KEY", "key")
+	t.Setenv("DHT_TOKEN_FILE", "token")
 	first, second := harness.NewCA(t), harness.NewCA(t)
 	first.Issue("tls", time.Hour)
 	second.Issue("tls", time.Hour)
@@ -87,13 +88,13 @@ func TestContinuousBackupSurvivesCredentialRotation(t *testing.T) {
 	}
 
 	var messages clitest.Buffer
-	p := &cli.Program{Commands: dht, Stdout: lineWriter(onPoint), Stderr: &messages, LookupEnv: clitest.FakeEnv([]string{"DHT_TOKEN_FILE=token"})}
+	p := &cli.Program{Commands: dht, Stdout: lineWriter(onPoint), Stderr: &messages, LookupEnv: clitest.FakeEnv(nil)}
 	status := p.Run(ctx, []string{"backup", "repository/", "--every", "1s", "--addr", strings.Replace(g.URL, "127.0.0.1", "localhost", 1)})
 
 	if points != len(afterPoint) {
 		t.Errorf("got %d points, want %d", points, len(afterPoint))
 	}
-	expectMessages(t, clitest.Result{Status: status, Stderr: messages.String()}, cli.ExitOK, "the previous token stays in use")
+	expectMessages(t, clitest.Result{Status: status, Stderr: messages.String()}, cli.ExitOK)
 }
 
 func TestBackupRejectsUnusableTokenFile(t *testing.T) {
@@ -102,11 +103,12 @@ func TestBackupRejectsUnusableTokenFile(t *testing.T) {
 	harness.Must(t, os.WriteFile("wide", []byte("\xff\xfet\x00\r\x00\n\x00"), 0o600))
 
 	for name, want := range map[string]string{
-		"missing": "DHT_TOKEN_FILE: there is no file",
+		"missing": "DHT_TOKEN_FILE: open missing",
 		"tokens":  "must hold one token",
 		"wide":    "DHT_TOKEN_FILE: wide: it is UTF-16",
 	} {
-		got := dht.Run(t, "", []string{"DHT_TOKEN_FILE=" + name}, "backup", "repository/", "--addr", harness.DeadAddress(t))
+		t.Setenv("DHT_TOKEN_FILE", name)
+		got := dht.Run(t, "", nil, "backup", "repository/", "--addr", harness.DeadAddress(t))
 		expectMessages(t, got, cli.ExitError, want)
 	}
 }

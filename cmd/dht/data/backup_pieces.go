@@ -63,7 +63,6 @@ func (r *repositoryBackup) startFill(ctx context.Context) {
 // the repository's lock is lost, or the backup does not match the repository.
 func (r *repositoryBackup) keepFilling(ctx context.Context, c *client.Client, options repository.AddOptions) error {
 	for {
-		r.reloadToken(c)
 		err := r.writer.Fill(ctx, c, options)
 		if err == nil || ctx.Err() != nil || errors.Is(err, objstore.ErrLockLost) {
 			return err

@@ -38,14 +38,14 @@ func TestBackupAndRestoreOfPrefixWithScopedToken(t *testing.T) {
 
 	says(runWith("users", "backup", file), cli.ExitError, "lacks the permission")
 	says(runWith("users", "backup", file, "--prefix", "u"), cli.ExitError, "lacks the permission")
-	says(runWith("users", "backup", file, "--prefix", "users/*"), cli.ExitOK, "by prefix, run: dht backup FILE --prefix users/\n")
+	says(runWith("users", "backup", file, "--prefix", "users/*"), cli.ExitError, "by prefix, run: dht backup "+file+" --prefix users/\n")
 	runWith("users", "count", "--prefix", "users/").Expect(t, "count", cli.ExitOK, "2\n")
 	says(runWith("users", "backup", file, "--encoded", "--prefix", "users%2F"), cli.ExitOK, `2 keys with the prefix "users/" in `+file)
 
-	says(runWith("", "restore", "--check", file), cli.ExitOK, `a complete backup of the keys with the prefix "users/" in cluster`)
+	says(runWith("", "restore", "--check", file), cli.ExitOK, `a complete, consistent backup of the keys with the prefix "users/" in cluster`)
 	says(runWith("", "restore", "--check", file, "--output", "json"), cli.ExitOK, `"users/"`)
 	says(runWith("all", "restore", file, "--prefix", "z"), cli.ExitError, `has only the keys with the prefix "users/", so it has no keys with the prefix "z"`)
-	says(runWith("all", "restore", file, "--prefix", "users/*"), cli.ExitOK, "by prefix, run: dht restore FILE --prefix users/\n")
+	says(runWith("all", "restore", file, "--prefix", "users/*"), cli.ExitError, "by prefix, run: dht restore "+file+" --prefix users/\n")
 
 	runWith("all", "del", "users/1").Expect(t, "del", cli.ExitOK, "")
 	says(runWith("users", "restore", file), cli.ExitOK, `this backup has only the keys with the prefix "users/"`)
@@ -53,6 +53,7 @@ func TestBackupAndRestoreOfPrefixWithScopedToken(t *testing.T) {
 }
 
 func TestBackupOfDepartedNodeDoesNotOverwriteClusterBackup(t *testing.T) {
+	t.Parallel()
 	member := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "4")
 	n := dht.StartNode(t, nil, "--name", "peer2", "--partitions", "4")
 	clitest.AwaitReady(t, member)
@@ -72,7 +73,7 @@ func TestBackupOfDepartedNodeDoesNotOverwriteClusterBackup(t *testing.T) {
 	says(n.Run(t, "", "leave"), cli.ExitOK, "")
 
 	says(n.Run(t, "", "backup", nightly), cli.ExitError, "was not replaced")
-	says(n.Run(t, "", "backup", nightly, "--consistent"), cli.ExitError, "was not replaced")
+	says(n.Run(t, "", "backup", nightly, "--consistent=false"), cli.ExitError, "was not replaced")
 	says(n.Run(t, "", "backup", nightly, "--addr", n.Address+","+n.Address), cli.ExitError, "was not replaced")
 	says(n.Run(t, "", "restore", "--check", nightly), cli.ExitOK, ": 20 keys")
 
@@ -83,5 +84,6 @@ func TestBackupOfDepartedNodeDoesNotOverwriteClusterBackup(t *testing.T) {
 	says(member.Run(t, piped, "restore", "-"), cli.ExitOK, "has only the keys that the node kept")
 
 	says(n.Run(t, "", "leave", "--alone"), cli.ExitOK, "")
-	says(n.Run(t, "", "backup", nightly), cli.ExitOK, "replaces a backup of cluster")
+	says(n.Run(t, "", "backup", nightly), cli.ExitError, "is a backup of another cluster")
+	says(n.Run(t, "", "backup", nightly, "--yes"), cli.ExitOK, "")
 }

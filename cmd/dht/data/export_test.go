@@ -12,7 +12,7 @@ import (
 func TestExportImportRoundTrip(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	for i, key := range []string{"a/1", "a/2", "a/\xff", "b"} {
-		n.Run(t, strings.Repeat("\x00", i), "put", key, "--type", "text/plain", "--ttl", "1h").Expect(t, "put", cli.ExitOK, "")
+		n.Run(t, "", "put", key, strings.Repeat("\x00", i), "--type", "text/plain", "--ttl", "1h").Expect(t, "put", cli.ExitOK, "")
 	}
 	all := n.Run(t, "", "export")
 	part := n.Run(t, "", "export", "a/").Stdout

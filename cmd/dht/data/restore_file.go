@@ -1,21 +1,18 @@
 package data
 
 import (
-	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"strings"
 	"time"
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/httpapi/client"
-	"pipelinedht/httpapi/client/tempfile"
 )
 
 // runOnFile implements dht restore for a single file or standard input.
 func (r *restore) runOnFile() error {
-	file, err := r.openSpooled(r.source)
+	file, err := r.openFile()
 	if err != nil {
 		return err
 	}
@@ -24,36 +21,17 @@ func (r *restore) runOnFile() error {
 		return fmt.Errorf("%w: --list and --at are for a repository, and %s is a single file: --check shows its time", cli.ErrUsage, r.source)
 	}
 
-	b, err := r.verify(file)
-	if file.spoolErr != nil {
-		return fmt.Errorf("cannot write a temporary copy of the backup to verify it: %w; set TMPDIR to a directory with more space", file.spoolErr)
-	}
+	source, err := r.verifyFile(file)
 	if err != nil {
-		return fmt.Errorf("%s: %w; nothing was written", r.source, err)
+		return err
 	}
 
+	b := client.BackupOf(source)
 	if r.check {
-		r.warnIfLeft(b)
+		r.warnIfLeft(b.Left)
 		return r.printSummary(b)
 	}
 	return r.write(verifiedBackup{b, cli.FractionRead(file.file)})
-}
-
-// verify reads and checks the whole backup, so that nothing is restored from a corrupt file.
-func (r *restore) verify(file *spooledFile) (*client.OpenedBackup, error) {
-	count := r.NewKeyCounter()
-	defer count.Progress.Clear()
-	if file.pipe == nil {
-		count.Fraction = cli.FractionRead(file.file)
-	}
-
-	file.onRead = func() {
-		if count.IsDue() {
-			count.Show("verifying the backup")
-		}
-	}
-	defer func() { file.onRead = nil }()
-	return client.OpenBackup(file)
 }
 
 // printSummary prints the result of --check.
@@ -75,23 +53,4 @@ func (r *restore) printSummary(b *client.OpenedBackup) error {
 
 	return r.Print(*r.format, summary, "a %s backup of %s %s, started at %s: %s\n",
 		kind, scope, cli.Truncate(b.Cluster), b.Time.Format(time.RFC3339), cli.FormatKeyCount(b.Keys))
-}
-
-// openSpooled opens the backup so that it can be read twice. A pipe is spooled to a temporary file.
-func (r *restore) openSpooled(name string) (*spooledFile, error) {
-	in, err := r.OpenInput(name, "a backup")
-	if err != nil {
-		return nil, err
-	}
-	if file, ok := in.(*os.File); ok {
-		if info, err := file.Stat(); err != nil || info.Mode().IsRegular() {
-			return &spooledFile{file: file}, nil
-		}
-	}
-
-	spool, err := tempfile.Create("", "dht-restore-")
-	if err != nil {
-		return nil, errors.Join(err, in.Close())
-	}
-	return &spooledFile{file: spool, pipe: in}, nil
 }

@@ -32,28 +32,23 @@ func holdFirstCopies(t *testing.T, n *clitest.Node) (proxy *clitest.Node, delive
 	}
 }
 
+// The proxy hides the cluster's level, so the batches have no deadline.
 func TestDelayedRestoreRequestDoesNotUndoLaterWrite(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
 	runAll(t, n, "put a old", "put b old", "backup "+dir)
 
-	for _, c := range []struct {
-		flags, mistake string
-		warns          bool // a late copy would bring b back
-	}{
-		{"--overwrite", "put b wrong", false},
-		{"--overwrite", "del b", true},
-		{"--exact --yes", "put c wrong", false},
-		{"--exact --yes", "del b", true},
-		{"", "del b", true},
+	for _, c := range []struct{ flags, mistake string }{
+		{"--overwrite", "put b wrong"},
+		{"--overwrite", "del b"},
+		{"--exact --yes", "put c wrong"},
+		{"--exact --yes", "del b"},
+		{"", "del b"},
 	} {
 		runAll(t, n, c.mistake)
 		proxy, deliver := holdFirstCopies(t, n)
 		got := proxy.Run(t, "", clitest.SplitArgs("restore "+dir+" "+c.flags)...)
-		warning := "the node at " + strings.TrimPrefix(proxy.Address, "http://") + " has not confirmed"
-		if got.Status != cli.ExitOK || strings.Contains(got.Stderr, warning) != c.warns {
-			t.Errorf("%+v: got %+v", c, got)
-		}
+		expectMessages(t, got, cli.ExitUnknownOutcome, "0 failed", "restart the node at "+strings.TrimPrefix(proxy.Address, "http://"))
 		n.Run(t, "", "get", "b").Expect(t, "get", cli.ExitOK, "old")
 
 		runAll(t, n, "put a new", "put b new", "put c new")
@@ -75,7 +70,7 @@ func TestRestoreOverwritesAKeyThatKeepsChanging(t *testing.T) {
 		}
 	})
 
-	expectMessages(t, proxy.Run(t, "", "restore", "--overwrite", dir), cli.ExitOK, "1 key is now", "undo what you write")
+	expectMessages(t, proxy.Run(t, "", "restore", "--overwrite", dir), cli.ExitUnknownOutcome, "1 key is now", "has not confirmed")
 	n.Run(t, "", "get", "k").Expect(t, "get", cli.ExitOK, "old")
 }
 
@@ -106,7 +101,7 @@ func TestRestoreReportsEachNewReasonForRetrying(t *testing.T) {
 
 	got := dht.At(node.URL).Run(t, "", "restore", dir)
 
-	expectMessages(t, got, cli.ExitOK, "it moves", "has not confirmed")
+	expectMessages(t, got, cli.ExitUnknownOutcome, "it moves", "has not confirmed")
 	if strings.Count(got.Stderr, "waits up to 10 minutes for space") != 1 {
 		t.Errorf("got %+v", got)
 	}

@@ -21,8 +21,11 @@ func TestExpiredBackupIsKeptUntilItsRestoreEnds(t *testing.T) {
 		w.grow("F")
 		unpin, err := Pin(t.Context(), w.store, running.Point)
 		must(t, err)
-		_, err = putPin(t.Context(), w.store, killed.chain)
+		ctx, interrupt := context.WithCancel(t.Context())
+		_, err = Pin(ctx, w.store, killed.Point)
 		must(t, err)
+		interrupt()
+		synctest.Wait()
 		w.expectExpires(time.Second, 0)
 
 		time.Sleep(3*pinLifetime + time.Minute)

@@ -26,7 +26,7 @@ func TestLowDiskSpaceCancelsConsistentBackupBeforeRejectingWrites(t *testing.T) 
 
 		disk.leaveFree(testReserve + testReserve/10)
 		request("GET", snapshot, http.StatusGone, "low on space")
-		request("POST", "/dht/backup", http.StatusServiceUnavailable, "without --consistent")
+		request("POST", "/dht/backup", http.StatusServiceUnavailable, "only the reserves are free")
 		request("GET", "/db?snapshot&prefix=k&partition=0", http.StatusOK, "")
 		c.put("a", "small", "still taken")
 	})

@@ -1,39 +1,29 @@
 package private
 
-import "context"
+import (
+	"context"
+	"errors"
+)
 
 // OtherExpiry is the Detail of a restore's result for a key that has the saved version but a different expiry, because
 // the key was renewed.
 const OtherExpiry = "the key keeps its expiry, which is not that in the backup"
 
-// LateHarm is the harm that a restore's write could do if it arrived after the restore has ended. Higher values are
-// worse.
-type LateHarm int
+// ErrLateWrites ends a restore that has a result for every key, but has abandoned writes that had no deadline.
+var ErrLateWrites = errors.New("the restore has finished, but a node has not confirmed some writes. " +
+	"If it is frozen or cut off, it may apply them later, and bring back old values or deleted keys")
 
-const (
-	Harmless   LateHarm = iota
-	Resurrects          // it brings back a key that has been deleted since
-	Overwrites          // it undoes any later write of its key
-)
+type fullKey struct{}
 
-// RestoreObserver receives events that do not appear in a restore's results. Its methods are called concurrently, and
-// often.
-type RestoreObserver interface {
-	// Abandoned reports a write that was sent to the node at address, and whose outcome is unknown.
-	Abandoned(address string, harm LateHarm)
-	// AwaitsSpace reports a write that will be retried, because the cluster is full.
-	AwaitsSpace(cause error)
+// OnFull returns a context whose restores call report for each write that will be retried because the cluster is full.
+// report is called concurrently, and often.
+func OnFull(ctx context.Context, report func(cause error)) context.Context {
+	return context.WithValue(ctx, fullKey{}, report)
 }
 
-type observerKey struct{}
-
-// WithRestoreObserver returns a context whose restores report to o.
-func WithRestoreObserver(ctx context.Context, o RestoreObserver) context.Context {
-	return context.WithValue(ctx, observerKey{}, o)
-}
-
-// RestoreObserverOf returns the observer of a context, or nil.
-func RestoreObserverOf(ctx context.Context) RestoreObserver {
-	o, _ := ctx.Value(observerKey{}).(RestoreObserver)
-	return o
+// ReportFull calls the function that was passed to OnFull, if any.
+func ReportFull(ctx context.Context, cause error) {
+	if report, ok := ctx.Value(fullKey{}).(func(error)); ok {
+		report(cause)
+	}
 }

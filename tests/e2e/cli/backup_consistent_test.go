@@ -15,6 +15,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -88,24 +89,24 @@ func TestConsistentBackupOfBankHasTheRightSum(t *testing.T) {
 		if got.Exit != 0 {
 			t.Fatalf("backup %q: %+v", args, got)
 		}
-		if check := harness.Exec(t, "", "restore", "--check", file); strings.Contains(check.Stdout, "consistent") != (len(args) > 0) {
+		if check := harness.Exec(t, "", "restore", "--check", file); strings.Contains(check.Stdout, "consistent") == slices.Contains(args, "--consistent=false") {
 			t.Errorf("backup %q: --check says %+v", args, check)
 		}
 		return got.Stderr, checkRestored(t, bank, file)
 	}
 
-	for _, args := range [][]string{{"--consistent"}, {"--consistent", "--prefix", "bank/"}} {
-		if stderr, violation := backUp(args...); violation != nil || strings.Contains(stderr, "--consistent") {
+	for _, args := range [][]string{{"--prefix", "bank/"}, {}, {"--consistent"}} {
+		if stderr, violation := backUp(args...); violation != nil || strings.Contains(stderr, "partial transactions") {
 			t.Errorf("backup %q: %v, and it says %q", args, violation, stderr)
 		}
 	}
 
-	harness.Await(t, time.Minute, "a plain backup has half a transfer", func() error {
-		stderr, violation := backUp()
+	harness.Await(t, time.Minute, "a backup with --consistent=false has half a transfer", func() error {
+		stderr, violation := backUp("--consistent=false")
 		if violation == nil {
 			return errors.New("its sum is right")
 		}
-		if !strings.Contains(stderr, "--consistent") {
+		if !strings.Contains(stderr, "partial transactions") {
 			t.Errorf("%v, and it says only %q", violation, stderr)
 		}
 		return nil
@@ -119,7 +120,7 @@ func TestConsistentBackupRestartsWhenNodeFails(t *testing.T) {
 	// The node dies between the opening of the views and the first read.
 	front := killAfterViewsOpen(t, nodes[0], nodes[2])
 	file := filepath.Join(t.TempDir(), "bank")
-	got := harness.ExecWithTimeout(t, 2*time.Minute, "", "backup", file, "--consistent", "--addr", front)
+	got := harness.ExecWithTimeout(t, 2*time.Minute, "", "backup", file, "--addr", front)
 	if got.Exit != 0 || !strings.Contains(got.Stderr, "restarting the backup") || !strings.Contains(got.Stderr, nodes[2].Name) {
 		t.Fatalf("got %+v", got)
 	}
@@ -161,7 +162,9 @@ func TestBackupRouteRejectsBadRequests(t *testing.T) {
 	}
 
 	do("users", "POST", "/dht/backup", 403)
-	do("users", "POST", "/dht/backup?prefix=users/", 400)
+	do("users", "POST", "/dht/backup?prefix=u", 403)
+	do("users", "POST", "/dht/backup?prefix=users/&incremental=true", 403)
+	do("all", "POST", "/dht/backup?incremental=maybe", 400)
 
 	var opened struct {
 		ID    string

@@ -61,7 +61,7 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 	file := filepath.Join(dir, "file")
 	var backup harness.Result
 	running.Go(func() {
-		backup = harness.Shell(t, `cd "$1"; { "$0" backup - --addr "$2" || touch failed; } |
+		backup = harness.Shell(t, `cd "$1"; { "$0" backup - --consistent=false --addr "$2" || touch failed; } |
 			{ head -c 2000000; touch half; until test -e go; do sleep 0.05; done; cat; } > file; test ! -e failed`, dir, nodes[0].Address())
 	})
 	harness.Await(t, 20*time.Second, "half a backup", func() error { _, err := os.Stat(filepath.Join(dir, "half")); return err })

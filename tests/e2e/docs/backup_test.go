@@ -39,6 +39,7 @@ func TestManualBackupProceduresWork(t *testing.T) {
 	follow("Set it up")
 	s.run("wait $!") // a backup that is asked to stop ends with status 0
 	s.run("dht status | grep 'restore point'")
+	follow("Read old values")
 	follow("Undo a mistake")
 	s.run("dht backup backups/ && dht export > lost") // the next point of the service
 
