@@ -83,7 +83,8 @@ func (b *bench) storeRows(s *store, load app.Load) (rows []*row) {
 	}
 
 	// TLS tables omit the tuned row, so that their ratios compare default options on both sides.
-	if s.Store == ourStore && s.CAFile == "" && (load.Language == inNode || load.Language == inExpress) {
+	hasOptions := (load.Language == inNode && !load.Op.IsBulk()) || load.Language == inExpress
+	if s.Store == ourStore && s.CAFile == "" && hasOptions {
 		tuned := *s
 		tuned.Tuned = true
 		rows = append(rows, b.appRow("dht with options", &tuned, load))
@@ -98,6 +99,10 @@ func (b *bench) storeRows(s *store, load app.Load) (rows []*row) {
 }
 
 func loadTitle(load app.Load, over link) string {
+	if load.Op.IsBulk() {
+		return bulkTitle(load)
+	}
+
 	what := string(load.Op)
 	if load.Language != "" {
 		what += " from " + load.Language

@@ -13,6 +13,7 @@ type row struct {
 	name           string
 	load           loadgen.Load
 	run            func(context.Context, time.Duration) (*loadgen.Result, error) // if set, replaces load.Run
+	prepare        func()                                                        // if set, runs before each round, unmeasured
 	servers        []server                                                      // includes servers that the load reaches indirectly
 	opsPerRequest  int                                                           // 0 means 1
 	clientCPU      time.Duration                                                 // client CPU time in the last round, if run sets it
@@ -62,6 +63,9 @@ func (b *bench) runRound(r *row, duration time.Duration) sample {
 	run := r.run
 	if run == nil {
 		run = r.load.Run
+	}
+	if r.prepare != nil {
+		r.prepare()
 	}
 
 	syscallsBefore := b.syscalls(r)

@@ -68,6 +68,9 @@ func (a *App) prepare(load Load) (call, error) {
 			return err
 		}, nil
 
+	case WatchedPut:
+		return a.watchedPut(load.Prefix)
+
 	case GetBatch, GetAtomic:
 		return func(ctx context.Context, _ int) error { return a.getMany(ctx, load.Op == GetAtomic) }, nil
 
@@ -143,7 +146,7 @@ func (do call) within(timeout time.Duration, n int) error {
 	return do(ctx, n)
 }
 
-// MinValueBytes is the size of the smallest document.
+// MinValueBytes is enough for a document with any ID.
 const MinValueBytes = 40
 
 // document returns the JSON object with this id, of exactly size bytes. Its members are short, so that it has as many

@@ -6,6 +6,8 @@ import { createServer } from "node:net"
 import { createInterface } from "node:readline"
 import { setTimeout as sleep } from "node:timers/promises"
 
+import { bulkCall } from "./bulk.mjs"
+
 /** @typedef {{Store: string, Addresses: string[], Pool: number, Tuned: boolean, Language: string}} Cluster */
 /** @typedef {{Op: "Get" | "Put" | "Hot counter", Callers: number, Duration: number, Deadline: number}} Load */
 /**
@@ -74,11 +76,14 @@ const connectors = {
 let client
 /** @type {[string, Buffer][]} */
 let documents
+/** @type {(() => Promise<unknown>) | undefined} */
+let callOnAllDocuments
 
-/** @param {Cluster & {Keys: string[], Values: string[]}} setup */
+/** @param {Cluster & {Op: string, IsBulk: boolean, Prefix: string, Keys: string[], Values: string[]}} setup */
 async function connect(setup) {
-	client = await connectors[setup.Store](setup)
 	documents = setup.Keys.map((key, i) => [key, Buffer.from(setup.Values[i], "base64")])
+	if (setup.IsBulk) callOnAllDocuments = await bulkCall(clientDir, setup, documents)
+	else client = await connectors[setup.Store](setup)
 	return {}
 }
 
@@ -89,7 +94,8 @@ async function connect(setup) {
 async function call(op, timeout) {
 	const signal = timeout ? AbortSignal.timeout(Math.ceil(timeout / 1e6)) : undefined
 	const [key, value] = documents[Math.floor(Math.random() * documents.length)]
-	if (op === "Put") await client.put(key, value, signal)
+	if (callOnAllDocuments) await callOnAllDocuments()
+	else if (op === "Put") await client.put(key, value, signal)
 	else if (op === "Hot counter") await client.add?.(documents[0][0], signal)
 	else if (!value.equals(await client.get(key, signal) ?? Buffer.of())) throw new Error(`${key} differs from what was written`)
 }

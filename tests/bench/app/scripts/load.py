@@ -1,5 +1,6 @@
 """The benchmark's application for Python: Get, Put, HotCounter and SetMany of ../app.go, served by JSON-RPC.
 
+bulk.py has the operations on many keys.
 ../peers explains how the other stores are used. A driver is imported only when its store takes part.
 """
 
@@ -12,8 +13,9 @@ import random
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Protocol, cast
+from typing import Any, Optional, Protocol, cast
 
+import bulk
 import dht
 
 REDIS_REPLICAS = 2
@@ -88,8 +90,11 @@ async def open_client(store: str, addresses: list[str], pool: int) -> Client:
     return dht.AsyncTable(*addresses)
 
 
-def open_django_cache(addresses: list[str]) -> Any:
+def open_django_cache(store: str, addresses: list[str]) -> Any:
     importlib.import_module("django.conf").settings.configure(DHT={"NODES": addresses})
+    if store == "Redis":
+        backend = importlib.import_module("django.core.cache.backends.redis")
+        return backend.RedisCache(f"redis://{addresses[0]}", {})
     return importlib.import_module("dht.django").Cache("", {})
 
 
@@ -97,15 +102,21 @@ class App:
     _client: Client
     _cache: Any
     _documents: list[tuple[str, bytes]]
+    _bulk_call: Optional[bulk.Call] = None
 
     async def connect(self, setup: dict[str, Any]) -> dict[str, object]:
+        self._documents = list(zip(setup["Keys"], map(base64.b64decode, setup["Values"])))
         if setup["Language"] == "Django":
-            self._cache = open_django_cache(setup["Addresses"])
+            self._cache = open_django_cache(setup["Store"], setup["Addresses"])
+            if setup["IsBulk"]:
+                self._bulk_call = bulk.get_many(self._cache, dict(self._documents))
+        elif setup["IsBulk"]:
+            store = await bulk.open_store(setup["Store"], setup["Addresses"])
+            self._bulk_call = bulk.calls_on(store, setup["Prefix"], dict(self._documents))[setup["Op"]]
         elif setup["Language"] == "Python threads":
             self._client = Threads(setup["Addresses"])
         else:
             self._client = await open_client(setup["Store"], setup["Addresses"], setup["Pool"])
-        self._documents = list(zip(setup["Keys"], map(base64.b64decode, setup["Values"])))
         return {}
 
     async def run(self, load: dict[str, Any]) -> dict[str, object]:
@@ -176,6 +187,10 @@ class App:
         return False
 
     async def _call(self, op: str) -> None:
+        if self._bulk_call:
+            await self._bulk_call()
+            return
+
         if op == f"Set {SET_MANY_KEYS} keys":
             documents = random.choices(self._documents, k=SET_MANY_KEYS)
             self._cache.set_many({i: value for i, (_, value) in enumerate(documents)})
