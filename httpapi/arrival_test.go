@@ -3,8 +3,6 @@ package httpapi_test
 import (
 	"sync/atomic"
 	"testing"
-
-	"pipelinedht/httpapi"
 )
 
 type fakePauses struct{ generation atomic.Uint64 }
@@ -17,7 +15,7 @@ func (p *fakePauses) IsCurrent(generation uint64) bool { return generation == p.
 func TestConnectionOpenedBeforeProcessPauseClosesAfterNextResponse(t *testing.T) {
 	for _, path := range []string{"/db/k", "/healthz"} { // the fast path, and net/http
 		pauses := new(fakePauses)
-		simulatedWith(t, func() httpapi.Config { return httpapi.Config{Pauses: pauses} }, func(t *testing.T, f *fixture) {
+		simulatedWith(t, func() setup { return setup{Pauses: pauses} }, func(t *testing.T, f *fixture) {
 			old := f.dial(t)
 			old.get(path)
 			old.receive("GET")

@@ -8,15 +8,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"pipelinedht/httpapi"
 )
 
 func TestAuditLogNamesClientOfMembershipRequest(t *testing.T) {
 	var log bytes.Buffer
 	file := newTokenFile(t, map[string]string{"ops": "membership", "web": "read:"})
-	simulatedWith(t, func() httpapi.Config {
-		return httpapi.Config{Access: file.open(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
+	simulatedWith(t, func() setup {
+		return setup{Access: file.open(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
 	}, func(t *testing.T, f *fixture) {
 		for _, c := range []struct {
 			method, path, body, by string
@@ -68,7 +66,7 @@ func TestAuditLogNamesClientOfMembershipRequest(t *testing.T) {
 
 func TestMembershipChangeIsAttributedToTokenNameAndAddress(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"ops": "membership"})
-	f := startWith(t, httpapi.Config{Access: file.open()})
+	f := startWith(t, setup{Access: file.open()})
 	f.do(t, "POST", "/dht/leave", "", "Authorization: Bearer "+file.tokens["ops"]).expect(t, 200, "")
 	if f.cluster.client != "ops (127.0.0.1)" {
 		t.Errorf("got %q", f.cluster.client)

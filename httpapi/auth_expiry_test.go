@@ -17,7 +17,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/auth"
 	goclient "pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/client/private"
@@ -49,7 +48,7 @@ func withMTLSTable(t *testing.T, test func(t *testing.T, ca *harness.CA, ln *pip
 		harness.Must(t, err)
 
 		ln := pipenet.NewListener()
-		f := newFixture(httpapi.Config{Access: access, Logger: logger})
+		f := newFixture(setup{Access: access, Logger: logger})
 		config, _ := certificate.For(nil)
 		config.SessionTicketsDisabled = true // on an unbuffered pipe, a ticket would block the preface of multiplexing
 		f.serve(t, tlsListener{ln, config})

@@ -10,7 +10,7 @@ import (
 const friend = "Origin: https://app.example.com"
 
 func TestAllowedOriginsCanAccessKeysButNotAdminEndpoints(t *testing.T) {
-	f := startWith(t, httpapi.Config{AllowOrigins: []string{"https://App.example.com:443/", "http://10.0.0.1:3000"}})
+	f := startWith(t, setup{AllowOrigins: []string{"https://App.example.com:443/", "http://10.0.0.1:3000"}})
 	f.table.set("k", "v", 5)
 	for _, path := range []string{"/db/k", "/db", "/client/dht.js"} {
 		a := f.do(t, "OPTIONS", path, "", chromium, friend, "Access-Control-Request-Method: PUT", "Access-Control-Request-Headers: dht-ttl")
@@ -54,7 +54,7 @@ func TestAllowedOriginsCanAccessKeysButNotAdminEndpoints(t *testing.T) {
 // A browser adds the token that its user has typed in to the form of any page.
 func TestCORSWriteNeedsBearerToken(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read: write:"})
-	f := startWith(t, httpapi.Config{Access: file.open(), AllowOrigins: []string{"*"}})
+	f := startWith(t, setup{Access: file.open(), AllowOrigins: []string{"*"}})
 	f.table.set("k", "v", 5)
 	typedIn := "Authorization: Basic " + basic("", file.tokens["web"])
 	f.do(t, "POST", "/db/k", "w", chromium, evil, typedIn, "Content-Type: text/plain").expectLine(t, 403, "cross-origin")

@@ -15,7 +15,6 @@ import (
 	"strings"
 	"testing"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/internal/httpconn"
 	"pipelinedht/tests/harness"
 )
@@ -85,9 +84,9 @@ func putWith(fields string) string {
 }
 
 // guardedConfig turns on every guard. The Replacer puts the tokens in place of $writer and $reader.
-func guardedConfig(t testing.TB) (httpapi.Config, *strings.Replacer) {
+func guardedConfig(t testing.TB) (setup, *strings.Replacer) {
 	file := newTokenFile(t, map[string]string{"writer": "read: write:", "reader": "read:k"})
-	cfg := httpapi.Config{
+	cfg := setup{
 		Access: file.open(), AllowOrigins: []string{"https://app.example"}, ClusterLabel: "production",
 		Logger: slog.New(slog.DiscardHandler),
 	}
@@ -120,7 +119,7 @@ func TestFastPathDoesNotLeakHeadersBetweenRequests(t *testing.T) {
 func FuzzFastPath(f *testing.F) {
 	addFastPathSeeds(f)
 	cfg, tokens := guardedConfig(f)
-	compareOpen := responseComparer(httpapi.Config{})
+	compareOpen := responseComparer(setup{})
 	compareGuarded := responseComparer(cfg)
 
 	f.Fuzz(func(t *testing.T, text []byte, size int) {
@@ -176,7 +175,7 @@ func compareRequests(t *testing.T, text []byte) {
 
 // responseComparer returns a function that sends text to a server with the fast path, size bytes at a time, and to one
 // without.
-func responseComparer(cfg httpapi.Config) func(t *testing.T, text []byte, size int) {
+func responseComparer(cfg setup) func(t *testing.T, text []byte, size int) {
 	fast := oneByOne(cfg, func(f *fixture, ln net.Listener) { f.server.Serve(ln) })
 	other := oneByOne(cfg, func(f *fixture, ln net.Listener) { http.Serve(ln, f.server) })
 

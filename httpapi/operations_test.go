@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/frame"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
@@ -30,11 +29,11 @@ func withObserved(t *testing.T, access kv.AccessLog, test func(t *testing.T, o *
 		file := newTokenFile(t, map[string]string{"web": "read:a/ write:a/", "ops": "metrics"})
 		o := &observed{tokens: file, headers: []string{header, file.header("web"), "Content-Type: application/x-ndjson"}}
 		var table *fakeTable
-		simulatedWith(t, func() httpapi.Config {
+		simulatedWith(t, func() setup {
 			table = newFakeTable()
 			logger := slog.New(slog.NewTextHandler(&o.log, nil))
 			o.service = kv.New(kv.Config{Table: table, Cluster: newFakeCluster(), Access: file.open(), AccessLog: access, Logger: logger})
-			return httpapi.Config{Service: o.service}
+			return setup{Service: o.service}
 		}, func(t *testing.T, f *fixture) {
 			f.table = table
 			o.fixture = f

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/frame"
 	"pipelinedht/partition/kv"
 )
@@ -134,7 +133,7 @@ func TestTraceparentStaysOnFastPathAndAddsOneAllocation(t *testing.T) {
 			text = fmt.Appendf(text, "GET /db/k HTTP/1.1\r\nHost: x\r\n%s\r\n", header(i))
 		}
 
-		server := newFixture(httpapi.Config{}).server
+		server := newFixture(setup{}).server
 		total := testing.AllocsPerRun(5, func() {
 			c := &scriptedConn{text: text, size: len(text)}
 			server.FastPath(c)

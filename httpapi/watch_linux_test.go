@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 )
 
@@ -45,7 +44,7 @@ func TestWatchCapsSendQueueOnlyUntilItEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	ln := socketListener{tcp, make(chan *net.TCPConn, 1)}
-	f := newFixture(httpapi.Config{})
+	f := newFixture(setup{})
 	f.table.fail = partition.ErrUnavailable // ends the watch after its events
 	f.connect = func() (net.Conn, error) { return net.Dial("tcp", ln.Addr().String()) }
 	f.serve(t, ln)
