@@ -62,7 +62,7 @@ func TestResumedWatchReportsQuorumLossPromptly(t *testing.T) {
 			for range 4 {
 				start := time.Now()
 				got := describe(c.client("c").DoContext(c.ctx, "GET", "/db?watch&since=00000000000000c1-7", nil, "DHT-Cluster", "*"))
-				expectWords(t, got, "200 ", `"code":"nodes_missing"`)
+				expectWords(t, got, "503 ", partition.ErrNodesMissing.Error())
 				if took := time.Since(start); took > 2*time.Second {
 					t.Errorf("%s: the response took %v", how, took)
 				}
