@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"testing"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 )
 
@@ -14,7 +13,7 @@ const fakeTime partition.Time = 1_800_000_000_000_000
 func (t *fakeTable) Time(context.Context) (partition.Time, error) { return fakeTime, nil }
 
 func TestClockIsShownAndNeverCached(t *testing.T) {
-	a := startWith(t, httpapi.Config{}).do(t, "GET", "/dht/clock", "")
+	a := startWith(t, setup{}).do(t, "GET", "/dht/clock", "")
 
 	var reading struct{ Microseconds partition.Time }
 	if err := json.Unmarshal([]byte(a.body), &reading); err != nil || reading.Microseconds != fakeTime {
