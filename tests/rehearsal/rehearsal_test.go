@@ -15,7 +15,7 @@ import (
 
 var (
 	length = flag.Duration("rehearsal.time", time.Hour, "how long the applications run: 5m or more")
-	from   = flag.String("rehearsal.from", "1b4f7b5d", "the commit that the cluster starts with; empty for the working tree")
+	from   = flag.String("rehearsal.from", "last", `the commit that the cluster starts with; "last" for the last release, or empty for the working tree`)
 	isShop = flag.Bool("shop", false, "run the application in Go instead of the test")
 )
 
@@ -47,6 +47,10 @@ func TestRehearsal(t *testing.T) {
 	harness.NeedPermission(t, "create machines", "unshare", "--net", "--mount", "ip", "tuntap", "add", "eth0", "mode", "tun")
 	if *length < 5*time.Minute {
 		t.Fatalf("-rehearsal.time is %v, want 5m or more", *length)
+	}
+	if *from == "last" {
+		releases := harness.Releases(t)
+		*from = releases[len(releases)-1]
 	}
 	s := newSite(t)
 	for range 5 {
@@ -123,8 +127,7 @@ func (r rehearsal) withVerify(change func()) {
 	r.t.Log(strings.TrimSpace(r.operator.log("verify")))
 }
 
-// upgrade follows docs/operations/upgrade.md. The production setup has already set the variables that old-releases.md
-// requires.
+// upgrade follows docs/operations/upgrade.md.
 func (r rehearsal) upgrade() {
 	token := "DHT_TOKEN=" + r.operator.run("cat admin.token")
 	r.withVerify(func() {

@@ -154,39 +154,50 @@ func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
 	}
 }
 
+// startStoredCluster starts nodes of the stored cluster in spec.Dir on new ports, and waits until they are ready.
+func startStoredCluster(t *testing.T, spec harness.Spec, names ...string) (nodes []*harness.Node) {
+	t.Helper()
+	var contacts []string
+	for _, spec.Name = range names {
+		n := harness.NewNode(t, spec)
+		n.Port = harness.FreePort(t)
+		nodes = append(nodes, n)
+		contacts = append(contacts, fmt.Sprintf("localhost:%d", n.Port))
+	}
+	for _, n := range nodes {
+		n.Launch(n.Port, "--join", strings.Join(contacts, ","))
+	}
+	for _, n := range nodes {
+		harness.AwaitReadyz(t, n)
+	}
+	return nodes
+}
+
+// zonesOf returns the zone of each peer in a node's map, by name.
+func zonesOf(t *testing.T, n *harness.Node) map[string]string {
+	t.Helper()
+	var ring struct{ Peers []struct{ Name, Zone string } }
+	must(t, n.JSON("/dht/ring", &ring))
+	zones := make(map[string]string)
+	for _, p := range ring.Peers {
+		zones[p.Name] = p.Zone
+	}
+	return zones
+}
+
 // One of the three nodes was down while keys were deleted and overwritten. It is started first, and all nodes have
 // new ports. None gets --zone, so each keeps its stored zone. Then some replicas move to a new node, and must equal
 // the others.
 func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 	program := harness.Build(t, "failpoints")
-	spec := func(name, dir string) harness.Spec {
-		return harness.Spec{Name: name, Dir: dir, Durable: true, Program: program, Env: []string{"DHT_TEST_COMPARE=200ms"}}
-	}
-
 	forEachStoredRelease(t, storedReleases[0], func(t *testing.T, release, dir string) {
-		var nodes []*harness.Node
-		var contacts []string
-		for _, name := range []string{"peer3", "peer2", "peer1"} {
-			n := harness.NewNode(t, spec(name, dir))
-			n.Port = harness.FreePort(t)
-			nodes = append(nodes, n)
-			contacts = append(contacts, fmt.Sprintf("localhost:%d", n.Port))
-		}
-		for _, n := range nodes {
-			n.Launch(n.Port, "--join", strings.Join(contacts, ","))
-		}
-		for _, n := range nodes {
-			harness.AwaitReadyz(t, n)
-		}
+		spec := harness.Spec{Dir: dir, Durable: true, Program: program, Env: []string{"DHT_TEST_COMPARE=200ms"}}
+		nodes := startStoredCluster(t, spec, "peer3", "peer2", "peer1")
+		awaitLevel(t, newestLevel, nodes...)
 		harness.CheckPeers(t, nodes...)
 		checkStoredKeys(t, filepath.Join(dir, "cluster.txt"), nodes...)
 
-		var ring struct{ Peers []struct{ Name, Zone string } }
-		must(t, nodes[0].JSON("/dht/ring", &ring))
-		zones, want := make(map[string]string), map[string]string{"peer1": "", "peer2": "", "peer3": ""}
-		for _, p := range ring.Peers {
-			zones[p.Name] = p.Zone
-		}
+		zones, want := zonesOf(t, nodes[0]), map[string]string{"peer1": "", "peer2": "", "peer3": ""}
 		if slices.Index(storedReleases, release) >= slices.Index(storedReleases, firstWithZones) {
 			want = map[string]string{"peer1": "zone1", "peer2": "zone2", "peer3": "zone3"}
 		}
@@ -194,7 +205,8 @@ func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 			t.Errorf("%s: zones: got %v, want %v", release, zones, want)
 		}
 
-		fourth := spec("peer4", dir)
+		fourth := spec
+		fourth.Name = "peer4"
 		if zone := want["peer1"]; zone != "" {
 			fourth.Args = []string{"--zone", zone}
 		}

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Package compat_test tests this release against earlier ones: their data, fields and metrics, and rolling upgrades.
+// Package compat_test tests this release against earlier ones: their data, fields and metrics, and upgrades.
 package compat_test
 
 import (

@@ -4,7 +4,6 @@ package compat_test
 
 import (
 	"fmt"
-	"maps"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -73,48 +72,23 @@ func TestKeysWrittenByEachReleaseExpireAfterUpgrade(t *testing.T) {
 	}
 }
 
-// One node is upgraded, rolled back and upgraded again, while the other stays on the old release to hold the feature
-// level. Each release overwrites the large values that the other wrote.
-func TestLargeValuesSurviveRollbackAfterSegmentFilterRebuild(t *testing.T) {
+// Small values overwrite the large ones of a release that never cleared the marks in its segment filter.
+func TestLargeValuesOfOldReleaseSurviveSegmentFilterRebuild(t *testing.T) {
 	const lastWithoutRebuild, keys = 8, 32
 	old := buildRelease(t, lastWithoutRebuild)
 	t.Parallel()
-	nodes := harness.ClusterOf(t, 2, harness.Spec{Durable: true, Program: old, Args: []string{"--partitions", "4"}})
-	n := nodes[0]
-
-	stored := make(harness.Pairs)
-	write := func(pairs harness.Pairs) {
-		harness.Load(t, pairs, n)
-		maps.Copy(stored, pairs)
-	}
-	restartAs := func(program string) {
-		must(t, n.Stop())
-		n.SetProgram(program)
-		n.Restart()
-		harness.AwaitSettled(t, nodes)
-		harness.VerifyValues(t, stored, n)
-	}
+	n := harness.StartSpec(t, harness.Spec{Name: "alone", Durable: true, Program: old, Args: []string{"--partitions", "4"}})
 	shrunk, kept, added := harness.NumberedPairs("shrunk", keys), harness.NumberedPairs("kept", keys), harness.NumberedPairs("added", keys)
-	write(withLargeValues(shrunk.Union(kept)))
+	harness.Load(t, withLargeValues(shrunk.Union(kept)), n)
 
-	restartAs("")
-	write(withLargeValues(added))
+	restartAs(t, n, "")
+
+	harness.Load(t, withLargeValues(added), n)
 	harness.Await(t, time.Minute, "small writes have cleared their marks", func() error {
 		for range 10 {
-			write(shrunk)
+			harness.Load(t, shrunk, n)
 		}
 		return checkCensus(n, storagetest.Census{Segments: 4 * keys, Marks: 2 * keys})
 	})
-	putLargeWithTTL(t, n, "session", time.Second)
-
-	restartAs(old)
-	write(kept.Union(added))
-	write(withLargeValues(shrunk))
-	awaitCensus(t, n, storagetest.Census{Segments: 2 * keys, Marks: 3*keys + 1})
-	putLargeWithTTL(t, n, "session", time.Second)
-
-	restartAs("")
-	write(shrunk)
-	awaitCensus(t, n, storagetest.Census{Marks: 3*keys + 1})
-	harness.Verify(t, stored, nodes...)
+	harness.Verify(t, shrunk.Union(withLargeValues(kept.Union(added))), n)
 }

@@ -13,6 +13,18 @@ import (
 
 var everyReleaseFlag = flag.Bool("every-release", false, "run the last release of every feature level, instead of a sample of three")
 
+// The feature levels at which this release serves.
+const oldestLevel, newestLevel = 13, 14
+
+// firstOfOldestLevel is the commit of 0.27.0, the oldest release from which a rolling upgrade works. .ci/install fetches it.
+const firstOfOldestLevel = "e9a64aa427279564ffe46fa775e080222cea8384"
+
+func lastRelease(t *testing.T) (commit string) {
+	t.Helper()
+	releases := harness.Releases(t)
+	return releases[len(releases)-1]
+}
+
 // buildRelease returns the binary of the last release of a feature level. Call it before t.Parallel, so that the
 // compiler does not starve the nodes of other tests.
 func buildRelease(t *testing.T, level int) string {
@@ -28,7 +40,7 @@ func sampledLevels(t *testing.T) []int {
 }
 
 // sampleLevels returns level 1, one level that the seed chooses, and the last level. Seeds count back from the last level,
-// so that the fixed seed 1 chooses the most recent release whose upgrade is certain to raise the cluster's level.
+// so that the fixed seed 1 chooses the release of the level before it.
 func sampleLevels(last int, seed uint64, all bool) []int {
 	chosen := last - 1 - int((seed-1)%uint64(last-2))
 

@@ -3,12 +3,12 @@
 package compat_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
-	"time"
 
-	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
 
@@ -19,50 +19,62 @@ const (
 	secretLine  = "0123456789abcdef0123456789abcdef\n"
 )
 
-// startOnComment starts three nodes of an old release, which takes the comment in their file for the secret.
-func startOnComment(t *testing.T, spec harness.Spec) (nodes []*harness.Node, file string) {
-	file = filepath.Join(t.TempDir(), "secret")
-	must(t, os.WriteFile(file, []byte(commentLine+secretLine), 0o600))
+// startWithSecretFile starts three nodes whose secret file has this text.
+func startWithSecretFile(t *testing.T, spec harness.Spec, text string) []*harness.Node {
+	file := filepath.Join(t.TempDir(), "secret")
+	must(t, os.WriteFile(file, []byte(text), 0o600))
 	spec.Args = []string{"--partitions", "16"}
 	spec.Env = []string{"DHT_SECRET_FILE=" + file}
-	return harness.ClusterOf(t, 3, spec), file
+	return harness.ClusterOf(t, 3, spec)
 }
 
+// The old release takes the comment for the secret.
 func TestCommentInSecretFileIsNoLongerASecretAfterUpgrade(t *testing.T) {
 	old := buildRelease(t, levelBeforeComments)
 	t.Parallel()
-	nodes, _ := startOnComment(t, harness.Spec{Program: old, Durable: true})
-	w := clients.StartMixedWorkload(t, nodes)
+	nodes := startWithSecretFile(t, harness.Spec{Program: old, Durable: true}, commentLine+secretLine)
+	pairs := harness.NumberedPairs("key", 20)
+	harness.Load(t, pairs, nodes...)
 
-	for _, step := range []upgradeStep{{0, ""}, {1, ""}, {1, old}, {1, ""}, {2, ""}} {
-		nodes[step.node].SetProgram(step.program)
-		w.Restart(nodes[step.node])
-	}
-	nodes[0].AwaitLog("comment lines are no longer accepted as cluster secrets")
+	stopAll(t, nodes...)
+	startUpgraded(t, nodes...)
 
-	w.Verify()
+	harness.CheckCluster(t, pairs, nodes...)
 	stranger := harness.StartSpec(t, harness.Spec{Name: "stranger", Program: old, Env: []string{"DHT_SECRET=" + commentLine}})
-	if stranger.Join(nodes[0].Contact()) == nil {
-		t.Error("a node that has only the comment has joined")
+	if err := stranger.Join(nodes[0].Contact()); err == nil || !strings.Contains(err.Error(), "secret") {
+		t.Errorf("a node that has only the comment joins: got %v, want a wrong secret", err)
 	}
 }
 
-// Old releases treated a comment line in the secret file as a secret. An upgraded node without data cannot tell such
-// peers from attackers who guessed the comment, so it must wait instead of joining or serving alone.
+// An upgraded node without data cannot tell peers that use a comment as their secret from strangers who guessed the comment.
+// So it must wait instead of joining or serving alone.
 func TestEmptyNodeWaitsWhenClusterUsesCommentAsSecret(t *testing.T) {
 	old := buildRelease(t, levelBeforeComments)
 	t.Parallel()
-	nodes, file := startOnComment(t, harness.Spec{Program: old})
+	nodes := startWithSecretFile(t, harness.Spec{Program: old}, commentLine+secretLine)
 	n := nodes[2]
 
 	must(t, n.Stop())
 	n.SetProgram("")
 	n.Launch(n.Port, "--join", nodes[0].Address())
-	n.AwaitLog("rejects this node: that node uses a comment")
 
-	must(t, os.WriteFile(file, []byte(secretLine+commentLine), 0o600))
-	harness.Await(t, time.Minute, "the node has rejoined", func() error {
-		_, err := harness.Settled(nodes)
-		return err
-	})
+	n.AwaitLog("rejects this node: wrong cluster secret")
+	if _, err := n.Do("GET", "/readyz", nil); err == nil {
+		t.Error("the node is ready")
+	}
+}
+
+func TestRollingUpgradeKeepsSecretWithCommentOrByteOrderMark(t *testing.T) {
+	old := harness.BuildCommit(t, lastRelease(t))
+	for name, text := range map[string]string{"comment": commentLine + secretLine, "mark": "\uFEFFthe secret of this cluster\r\n"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodes := startWithSecretFile(t, harness.Spec{Program: old, Durable: true}, text)
+
+			for i, step := range []upgradeStep{{0, ""}, {0, old}, {0, ""}, {1, ""}, {2, ""}} {
+				restartAs(t, nodes[step.node], step.program)
+				harness.Load(t, harness.NumberedPairs(fmt.Sprint("step", i), 20), nodes...)
+			}
+		})
+	}
 }

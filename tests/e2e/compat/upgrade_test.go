@@ -4,10 +4,7 @@ package compat_test
 
 import (
 	"fmt"
-	"net/http"
-	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,12 +27,12 @@ func featureLevel(t *testing.T, n *harness.Node) int {
 	return status.Level
 }
 
-// awaitLevel waits until all nodes know that their cluster uses at least that feature level.
-func awaitLevel(t *testing.T, want int, nodes []*harness.Node) {
+// awaitLevel waits until all nodes know that their cluster uses that feature level.
+func awaitLevel(t *testing.T, want int, nodes ...*harness.Node) {
 	t.Helper()
 	for _, n := range nodes {
 		harness.Await(t, time.Minute, n.Name+" knows of the new level", func() error {
-			if got := featureLevel(t, n); got < want {
+			if got := featureLevel(t, n); got != want {
 				return fmt.Errorf("level %d, want %d", got, want)
 			}
 			return nil
@@ -43,71 +40,56 @@ func awaitLevel(t *testing.T, want int, nodes []*harness.Node) {
 	}
 }
 
-// A cluster of each sampled release is upgraded under load, and no request may fail. Until the last node is upgraded,
-// all data must stay readable by the old release, so the test rolls one node back midway. For the latest release it
-// rolls back both upgraded nodes.
-func TestRollingUpgradeFromEachRelease(t *testing.T) {
-	newest := featureLevel(t, harness.Start(t, "alone"))
-	lastReleased := len(harness.Releases(t))
-	for _, level := range sampledLevels(t) {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			old := buildRelease(t, level)
+// restartAs restarts a node with another binary, and waits until it has caught up.
+func restartAs(t *testing.T, n *harness.Node, program string) {
+	t.Helper()
+	must(t, n.Stop())
+	n.SetProgram(program)
+	n.Restart()
+	harness.Await(t, time.Minute, n.Name+" has caught up", n.CheckReady)
+}
+
+// A cluster is upgraded under load, and no request may fail. Until the last node is upgraded, all data must stay readable by
+// the old release, so the test rolls both upgraded nodes back midway.
+func TestRollingUpgradeFromEachReleaseOfPreviousLevel(t *testing.T) {
+	for _, commit := range []string{firstOfOldestLevel, lastRelease(t)} {
+		t.Run(commit[:8], func(t *testing.T) {
+			old := harness.BuildCommit(t, commit)
 			t.Parallel()
-			spec := harness.Spec{Durable: true, Program: old, Args: []string{"--partitions", "16"}}
-			steps := []upgradeStep{{0, ""}, {1, ""}, {1, old}, {1, ""}, {2, ""}}
-			if level == lastReleased {
-				spec.Args = nil // the default partition count costs much more CPU, and one release with it is enough
-				steps = slices.Insert(steps, 3, upgradeStep{0, old}, upgradeStep{0, ""})
+			spec := harness.Spec{Durable: true, Program: old}
+			if commit == firstOfOldestLevel { // the default partition count costs much more CPU, and one release with it is enough
+				spec.Args = []string{"--partitions", "16"}
 			}
 			nodes := harness.ClusterOf(t, 3, spec)
-			upgradeUnderLoad(t, nodes, steps, level, newest)
-			if level < newest {
+			from := featureLevel(t, nodes[0])
+
+			upgradeUnderLoad(t, nodes, []upgradeStep{{0, ""}, {1, ""}, {1, old}, {0, old}, {0, ""}, {1, ""}, {2, ""}})
+
+			if from < newestLevel {
 				checkNoDowngrade(t, nodes, old)
 			}
 		})
 	}
 }
 
-// upgradeUnderLoad executes steps that take a cluster from one feature level to another.
-func upgradeUnderLoad(t *testing.T, nodes []*harness.Node, steps []upgradeStep, from, to int) {
+// upgradeUnderLoad executes steps that take a cluster to newestLevel.
+func upgradeUnderLoad(t *testing.T, nodes []*harness.Node, steps []upgradeStep) {
+	from := featureLevel(t, nodes[0])
 	w := clients.StartMixedWorkload(t, nodes)
-	checkTransactions := func() { checkFirstTransaction(t, nodes) }
-	if from >= txnLevel {
-		checkTransactions = startTransfers(t, w, nodes)
-	}
-	checkSales := func() {}
-	hasSales := from == txnLevel || from >= hotKeyLevel-1 // the longest and the shortest way to that level, and upgrades from it
-	if hasSales {
-		checkSales = startSales(t, w, nodes)
-	}
+	checkTransfers := startTransfers(t, w, nodes)
+	checkSales := startSales(t, w, nodes)
 
-	isOld := []bool{true, true, true}
 	for i, step := range steps {
 		if got := featureLevel(t, nodes[i%3]); got != from {
 			t.Fatalf("before step %d the cluster uses level %d, and a node has only %d", i, got, from)
 		}
-		if from < txnLevel {
-			checkNoTransactions(t, nodes, isOld)
-		}
-		if from < rangeLevel {
-			checkNoRanges(t, nodes, isOld, "reverse", "before=k", "before=k&count")
-		}
-		if from < startLevel {
-			checkNoRanges(t, nodes, isOld, "start=k", "start=k&count")
-		}
-		if from < hotKeyLevel && harness.CheckHotKeysDecided(nodes...) == nil {
-			t.Errorf("before step %d a hot key has decided a transaction, although a node has only level %d", i, from)
-		}
-		isOld[step.node] = step.program != ""
 		nodes[step.node].SetProgram(step.program)
 		w.Restart(nodes[step.node])
 	}
-	awaitLevel(t, to, nodes)
-	if hasSales {
-		harness.Await(t, time.Minute, "a hot key decides", func() error { return harness.CheckHotKeysDecided(nodes...) })
-	}
+	awaitLevel(t, newestLevel, nodes...)
+	harness.Await(t, time.Minute, "a hot key decides", func() error { return harness.CheckHotKeysDecided(nodes...) })
 	w.Verify()
-	checkTransactions()
+	checkTransfers()
 	checkSales()
 
 	// The harness fails the test if a comparison finds a divergence.
@@ -118,26 +100,6 @@ func upgradeUnderLoad(t *testing.T, nodes []*harness.Node, steps []upgradeStep, 
 		}
 		return err
 	})
-}
-
-// rangeLevel is the feature level that has introduced before and reverse, and startLevel the one for start.
-const rangeLevel, startLevel = 9, 13
-
-// checkNoRanges checks that each node of a mixed cluster refuses a range, and does not list something else.
-func checkNoRanges(t *testing.T, nodes []*harness.Node, isOld []bool, queries ...string) {
-	t.Helper()
-	for i, n := range nodes {
-		for _, query := range queries {
-			resp, err := n.Do("GET", "/db?"+query, nil, "Accept", "application/json")
-			isRefused := resp.Status == http.StatusServiceUnavailable && strings.Contains(resp.Body, `"unsupported"`)
-			if isOld[i] {
-				isRefused = resp.Status == http.StatusBadRequest
-			}
-			if !isRefused {
-				t.Errorf("%s at %s: got %d, %v; want a refusal", query, n.Name, resp.Status, err)
-			}
-		}
-	}
 }
 
 // checkNoDowngrade checks that a cluster whose level has risen refuses the old release, and that the attempt does no harm.
@@ -160,7 +122,7 @@ func checkNoDowngrade(t *testing.T, nodes []*harness.Node, old string) {
 
 // TestRejoinWorksWithPeersOfLastRelease upgrades an in-memory cluster, so each node restarts empty.
 func TestRejoinWorksWithPeersOfLastRelease(t *testing.T) {
-	old := buildRelease(t, len(harness.Releases(t)))
+	old := harness.BuildCommit(t, lastRelease(t))
 	t.Parallel()
 	nodes := harness.ClusterOf(t, 3, harness.Spec{Program: old, Args: []string{"--partitions", "64"}})
 	pairs := harness.NumberedPairs("key", 100)
@@ -179,47 +141,19 @@ func TestRejoinWorksWithPeersOfLastRelease(t *testing.T) {
 	}
 }
 
-// Until level 3, a byte order mark (BOM) in the file was part of the secret.
-func TestSecretWithBOMSurvivesUpgrade(t *testing.T) {
-	old := buildRelease(t, 3)
+// A restarted node first replays the maps of level 9. It must not take them for the cluster's, and raise the level.
+func TestRollingUpgradeCanRollBackThoughRaftLogBeginsAtOldLevel(t *testing.T) {
+	const lastOfLevel9 = "55cedf5e"
+	old := harness.BuildCommit(t, firstOfOldestLevel)
 	t.Parallel()
-	file := filepath.Join(t.TempDir(), "secret")
-	must(t, os.WriteFile(file, []byte("\uFEFFthe secret of this cluster\r\n"), 0o600))
-	nodes := harness.ClusterOf(t, 3, harness.Spec{Program: old, Durable: true, Args: []string{"--secret-file", file, "--partitions", "4"}})
-	for _, n := range nodes {
-		must(t, n.Stop())
-		n.SetProgram("")
-		n.Restart()
-		harness.AwaitSettled(t, nodes)
-		harness.Load(t, harness.NumberedPairs(n.Name, 20), nodes...)
-	}
-}
+	dir := unpackRelease(t, lastOfLevel9)
+	nodes := startStoredCluster(t, harness.Spec{Dir: dir, Durable: true, Program: old}, "peer1", "peer2", "peer3")
+	awaitLevel(t, oldestLevel, nodes...)
 
-// A standalone node runs at the newest feature level, so it has a key index. After joining an older cluster, it can be
-// rolled back to a release that does not maintain the index.
-func TestKeyIndexIsInvalidatedWhenNodeJoinsOlderCluster(t *testing.T) {
-	const lastWithoutIndex = 6
-	old := buildRelease(t, lastWithoutIndex)
-	t.Parallel()
-	args := []string{"--partitions", "4"}
-	joiner := harness.StartDurable(t, "peer1", args...)
-	nodes := []*harness.Node{harness.StartSpec(t, harness.Spec{Name: "peer2", Durable: true, Program: old, Args: args}), joiner}
-	restartAs := func(n *harness.Node, program string) {
-		must(t, n.Stop())
-		n.SetProgram(program)
-		n.Restart()
-		harness.AwaitSettled(t, nodes)
+	for _, step := range []upgradeStep{{0, ""}, {1, ""}, {0, old}, {1, old}} {
+		restartAs(t, nodes[step.node], step.program)
+		awaitLevel(t, oldestLevel, nodes...)
 	}
-	brought, unindexed := harness.NumberedPairs("brought", 20), harness.NumberedPairs("unindexed", 20)
-	harness.Load(t, brought, joiner)
-	harness.AwaitIndex(t, time.Minute, "ready", joiner)
-	harness.JoinAll(t, nodes)
-	harness.AwaitIndex(t, time.Minute, "waiting", joiner)
-	restartAs(joiner, old)
-	harness.Load(t, unindexed, nodes...)
-	for _, n := range nodes {
-		restartAs(n, "")
-	}
-	want := brought.Union(unindexed).Keys()
-	checkIndexedKeys(t, want, nodes...)
+
+	checkStoredKeys(t, filepath.Join(dir, "cluster.txt"), nodes...)
 }

@@ -14,7 +14,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// These tests upgrade from a release without the key index.
+// These tests upgrade nodes that have no key index, and little room for one.
 
 const defaultUpgradeMB = 4
 
@@ -34,18 +34,32 @@ func buildWithoutIndex(t *testing.T) string {
 	return harness.BuildCommit(t, harness.Releases(t)[level-1])
 }
 
-// restartAs restarts a node with another binary; "" is the one under test.
-func restartAs(t *testing.T, listers *clients.Listers, n *harness.Node, program string) {
+// restart restarts a node with the binary under test.
+func restart(t *testing.T, listers *clients.Listers, n *harness.Node) {
 	t.Helper()
 	listers.Without(n, func() {
 		must(t, n.Stop())
-		n.SetProgram(program)
+		n.SetProgram("")
 		n.Restart()
 	})
 }
 
-// One node is rolled back midway, so the old release writes to its upgraded directory without maintaining the key
-// index. Another node is restarted while it builds the index.
+// upgradeAll stops all nodes, and starts them with the binary under test.
+func upgradeAll(t *testing.T, nodes []*harness.Node) {
+	t.Helper()
+	for _, n := range nodes {
+		must(t, n.Stop())
+	}
+	for _, n := range nodes {
+		n.SetProgram("")
+		n.Launch(n.Port)
+	}
+	for _, n := range nodes {
+		harness.AwaitReadyz(t, n)
+	}
+}
+
+// One node is restarted while it builds the index.
 func TestUpgradeBuildsIndexWithinMemoryLimit(t *testing.T) {
 	const limitMiB, valueBytes = 256, 1000
 	spec := harness.Spec{Durable: true, Program: buildWithoutIndex(t), Env: []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", limitMiB)}}
@@ -65,22 +79,12 @@ func TestUpgradeBuildsIndexWithinMemoryLimit(t *testing.T) {
 		}
 	}
 
-	listers := clients.StartListers(t, folders, nodes)
-	restartAs(t, listers, nodes[0], "")
-	restartAs(t, listers, nodes[1], "")
-	checkMemory(nodes[1])
-	restartAs(t, listers, nodes[1], spec.Program)
-	restartAs(t, listers, nodes[1], "")
-	for _, n := range nodes {
-		if strings.Contains(n.Log(), indexBuilding) {
-			t.Errorf("%s builds its index, although it can still be rolled back", n.Name)
-		}
-	}
-	restartAs(t, listers, nodes[2], "")
+	upgradeAll(t, nodes)
 	start := time.Now()
+	listers := clients.StartListers(t, folders, nodes)
 	nodes[0].AwaitLog(indexBuilding)
 	checkMemory(nodes[0])
-	restartAs(t, listers, nodes[0], "")
+	restart(t, listers, nodes[0])
 	harness.AwaitIndex(t, time.Minute+time.Duration(*upgradeMB)*time.Second, "ready", nodes...)
 	t.Logf("the indexes of %d keys were built in %v", folders.Count*clients.KeysPerFolder, time.Since(start).Round(time.Second))
 	listers.Verify()
@@ -115,14 +119,10 @@ func smallMemory(program string) harness.Spec {
 	}
 }
 
-// upgradeWithoutRoom upgrades nodes that have room for their data, but not for its index. They must keep all replicas.
-func upgradeWithoutRoom(t *testing.T, nodes []*harness.Node) *clients.Listers {
+// awaitReplicasWithoutIndex checks upgraded nodes that have room for their data, but not for its index. They must keep all
+// replicas.
+func awaitReplicasWithoutIndex(t *testing.T, nodes []*harness.Node) {
 	t.Helper()
-	listers := clients.StartListers(t, longKeys, nodes)
-	for _, n := range nodes {
-		harness.AwaitAllVoters(t, nodes)
-		restartAs(t, listers, n, "")
-	}
 	harness.AwaitIndex(t, time.Minute, "no_room", nodes...)
 	harness.Await(t, time.Minute, "all nodes have all replicas", func() error {
 		replicas := harness.AwaitSettled(t, nodes).Replicas()
@@ -133,15 +133,24 @@ func upgradeWithoutRoom(t *testing.T, nodes []*harness.Node) *clients.Listers {
 		}
 		return nil
 	})
-	return listers
 }
 
+// A cluster in memory can only upgrade one node at a time, so this test starts with the last release.
 func TestUpgradeSucceedsWhenMemoryIsNearlyFull(t *testing.T) {
-	old := buildWithoutIndex(t)
+	releases := harness.Releases(t)
+	old := harness.BuildCommit(t, releases[len(releases)-1])
 	t.Parallel()
 	nodes := harness.ClusterOf(t, 3, smallMemory(old))
 	fillMemory(t, 21, nodes[0])
-	upgradeWithoutRoom(t, nodes).Verify()
+	listers := clients.StartListers(t, longKeys, nodes)
+
+	for _, n := range nodes {
+		harness.AwaitAllVoters(t, nodes)
+		restart(t, listers, n)
+	}
+
+	awaitReplicasWithoutIndex(t, nodes)
+	listers.Verify()
 }
 
 func TestUpgradePostponesIndexWhenDisksAreNearlyFull(t *testing.T) {
@@ -162,11 +171,13 @@ func TestUpgradePostponesIndexWhenDisksAreNearlyFull(t *testing.T) {
 	for _, d := range disks {
 		d.fill(free)
 	}
-	listers := upgradeWithoutRoom(t, nodes)
+	upgradeAll(t, nodes)
+	listers := clients.StartListers(t, longKeys, nodes)
+	awaitReplicasWithoutIndex(t, nodes)
 	nodes[0].AwaitLog(indexPostponed)
 
 	must(t, os.Remove(disks[0].filler()))
-	restartAs(t, listers, nodes[0], "") // or it would look again only after ten seconds
+	restart(t, listers, nodes[0]) // or it would look again only after ten seconds
 	harness.AwaitIndex(t, time.Minute, "ready", nodes[0])
 	disks[0].fill(free)
 	nodes[0].AwaitLog(indexDropped)

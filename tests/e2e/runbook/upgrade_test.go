@@ -25,7 +25,7 @@ func TestUpgradeAndRollbackLoseNoWrites(t *testing.T) {
 	}
 
 	install(harness.Program(), p.nodes[:2])
-	p.awaitDifferences() // none, although one node reports no settings
+	p.awaitDifferences() // none, although the releases differ
 	install(old, p.nodes[:2])
 	install(harness.Program(), p.nodes)
 

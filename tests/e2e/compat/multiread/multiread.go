@@ -1,6 +1,4 @@
-// Package multiread checks that the Go client's listings, batches and transactions return exactly what was written,
-// whether the node responds with raw values or NDJSON. It imports only released packages, so that it also builds with
-// the client of an earlier release.
+// Package multiread checks that the Go client's listings, batches and transactions return exactly what was written.
 package multiread
 
 import (
