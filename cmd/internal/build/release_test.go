@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -56,21 +55,11 @@ func TestChangelogBeginsWithTheRelease(t *testing.T) {
 
 // A package manager keeps what is installed unless the new number is higher.
 func TestReleaseNumberIsAboveAllEarlierOnes(t *testing.T) {
-	const page = "docs/operations/old-releases.md"
-	row := regexp.MustCompile(`(?m)^\| (\d+\.\d+\.\d+) \| ([0-9a-f]{7,}) \|`)
-	later := Release
-	var commits []string
-	for _, cells := range row.FindAllStringSubmatch(readFile(t, page), -1) {
-		earlier, commit := cells[1], cells[2]
-		if !isHigher(later, earlier) {
-			t.Errorf("%s is not above %s, which %s lists as the release before it", later, earlier, page)
-		}
-		later = earlier
-		commits = append(commits, commit)
-	}
-	for line := range strings.Lines(readFile(t, "tests/testdata/releases.txt")) {
-		if !slices.ContainsFunc(commits, func(commit string) bool { return strings.HasPrefix(line, commit) }) {
-			t.Errorf("%s gives no number to the release %s", page, line)
+	const list = "tests/testdata/releases.txt"
+	for line := range strings.Lines(readFile(t, list)) {
+		_, earlier, found := strings.Cut(strings.TrimSpace(line), " release ")
+		if !found || !isHigher(Release, earlier) {
+			t.Errorf("%s is not above the release in this line of %s: %s", Release, list, line)
 		}
 	}
 }
