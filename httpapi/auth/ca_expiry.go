@@ -7,15 +7,12 @@ import (
 	"time"
 )
 
-// IssuerExpiry and ClientCAExpiry are functions because methods on Certificate would become part of httpapi's public
-// API.
-
 // IssuerExpiry returns when the chain of CAs in the certificate's file expires, or the zero time if the file contains
 // no issuer.
 //
 // The node does not know which root its clients trust. They always need the direct issuer. A higher CA may be an
 // optional cross-signature, so it is ignored once it has expired.
-func IssuerExpiry(c *Certificate) time.Time {
+func (c *Certificate) IssuerExpiry() time.Time {
 	own := c.files.Current().Certificates[0]
 	var appended []*x509.Certificate
 	for _, der := range own.Certificate[1:] {
@@ -58,6 +55,6 @@ func issuersOf(certificate *x509.Certificate, cas []*x509.Certificate) []*x509.C
 
 // ClientCAExpiry returns the latest expiry among the client CAs, or the zero time if there are none. Earlier expiries
 // are ignored, because the node cannot tell whether clients still use those CAs.
-func ClientCAExpiry(c *Certificate) time.Time {
+func (c *Certificate) ClientCAExpiry() time.Time {
 	return latestChainExpiry(c.files.Current().cas, nil)
 }

@@ -13,7 +13,7 @@ var source = map[string]string{
 	"go.mod": "module pipelinedht\ngo 1.26",
 	"partition/p.go": `package partition
 		// import
-		const NewestLevel, ZoneLevel = 3, 3
+		const ZoneLevel = 3
 		type Op struct{ Key string }; func (Op) Size() int { return 0 }
 		func Of(Op) int { return 0 }`,
 	"partition/below/b.go": `package below
@@ -54,10 +54,9 @@ func TestOnlyIncompatibleChangesAreReported(t *testing.T) {
 		want   string // prefix of the single expected line; "": none
 	}{
 		{"a new field", []string{"Op struct{", "Op struct{ Value string;"}, ""},
-		{"the next level", []string{"= 3, 3", "= 4, 3"}, ""},
 		{"a move behind an alias", move(), ""},
-		{"another constant", []string{"= 3, 3", "= 3, 4"}, "partition: ZoneLevel: value changed"},
-		{"no newest level", []string{"NewestLevel", "Newest"}, "partition: NewestLevel: removed"},
+		{"another value", []string{"= 3", "= 4"}, "partition: ZoneLevel: value changed"},
+		{"a renamed constant", []string{"ZoneLevel", "Zones"}, "partition: ZoneLevel: removed"},
 		{"a new parameter", []string{"Of(Op)", "Of(Op, int)"}, "partition: Of: changed"},
 		{"a new method of an interface", []string{"interface{", "interface{ Read();"}, "httpapi: Table.Read: added"},
 		{"a move that loses a field", move("Operation struct{ Key", "Operation struct{ Name"), "partition: Op.Key: removed"},
