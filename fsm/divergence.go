@@ -27,8 +27,7 @@ import (
 // the node fences itself: it stores a marker and stops Raft for good. Nothing is repaired automatically, because the
 // fenced node may have the only copy of acknowledged writes.
 //
-// These checks need no feature level, because a restored image may have an older one. Releases up to 0.24.0 respond
-// without a digest, and ignore the marker.
+// These checks need no feature level, because a restored image may have an older one.
 
 // The interval between comparisons starts at the minimum when the leader changes, and then doubles up to the maximum.
 const (
@@ -115,7 +114,7 @@ func (g *guardedMachine) CheckSnapshot(request *raft.InstallSnapshotRequest, con
 }
 
 // hasRejected reports whether the given node is the leader of the current term, and has contradicted this node. That proves
-// a divergence even if the leader is too far ahead for a comparison, or runs an older release. Leaders of earlier terms
+// a divergence even if the leader is too far ahead for a comparison. Leaders of earlier terms
 // prove nothing, because their last entries may never have been committed.
 func (g *guardedMachine) hasRejected(id partition.NodeID, currentTerm uint64) bool {
 	rejected := g.rejected.Load()
@@ -252,7 +251,7 @@ func (r *Raft) comparisonTargets(previous Divergence) []partition.NodeID {
 	return slices.DeleteFunc(slices.Compact(ids), func(id partition.NodeID) bool { return id == r.cfg.Self })
 }
 
-// fetchDigests requests digests concurrently. It omits nodes that are unreachable or run an older release.
+// fetchDigests requests digests concurrently. It omits nodes that are unreachable.
 func (r *Raft) fetchDigests(ids []partition.NodeID) map[partition.NodeID]*digest {
 	var mu sync.Mutex
 	var wg sync.WaitGroup

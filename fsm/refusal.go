@@ -22,7 +22,7 @@ const (
 	ErrNotDown             // only a peer that is down can be replaced or forgotten; let it leave instead
 	ErrOldRelease
 	ErrNoZone
-	ErrNotUpgraded // the command needs a higher feature level than the cluster has
+	ErrNotUpgraded // no longer returned; the numbers of refusals are stored
 	ErrForgotten
 	ErrTooManySchedules
 	ErrTooFewUp

@@ -169,8 +169,7 @@ func (mgr *Manager) Report(mbr *member.Member) *status.ReplicaReport {
 	return r
 }
 
-// Spaces returns each node's space for replicas. It leaves out nodes of older releases, which
-// report nothing of their replicas.
+// Spaces returns each node's space for replicas. It leaves out nodes that have not opened their replicas yet.
 func Spaces(reports map[partition.NodeID]*status.NodeReport) map[partition.NodeID]partition.Space {
 	spaces := make(map[partition.NodeID]partition.Space)
 	for id, r := range reports {

@@ -136,7 +136,7 @@ func SumBacklogs(v health.View, reports map[partition.NodeID]*status.NodeReport)
 	counted := 0   // the replicas in backlogs
 	fastest := 0.0 // the highest rate
 	for _, r := range reports {
-		if r.Replicas == nil { // an older release
+		if r.Replicas == nil { // the node is starting
 			return &status.Replicating{Replicas: c.Replicas}
 		}
 		if b := r.Replicas.Backlog; b != nil {
