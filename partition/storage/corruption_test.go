@@ -368,8 +368,8 @@ func checkReads(t *testing.T, what string, fs vfs.FS, slot storage.Slot) (detect
 	t.Helper()
 	s, err := storage.Open(options(fs))
 	if err != nil {
-		if errors.Is(err, storage.ErrCorrupt) && !strings.Contains(err.Error(), "start the node with the same --name") {
-			t.Errorf("%s: the error does not say what to do: %v", what, err)
+		if errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, storage.ErrStoreCorrupt) {
+			t.Errorf("%s: the error does not say that the whole store is unusable: %v", what, err)
 		}
 		return true, 0
 	}

@@ -21,6 +21,8 @@ var (
 	// ErrCorrupt is returned by any read whose data fail their checksum or cannot be decoded. Replace the replica from
 	// another node.
 	ErrCorrupt = errors.New("stored data is corrupt")
+	// ErrStoreCorrupt is an ErrCorrupt that makes the whole store unusable, so that no other node can repair it.
+	ErrStoreCorrupt = fmt.Errorf("%w", ErrCorrupt)
 	// ErrFailed is returned by every call once a write has failed. It is unknown which of the last batches are durable.
 	// Restart the process.
 	ErrFailed = errors.New("the store has failed, and cannot be used: restart the node")
@@ -38,14 +40,9 @@ var (
 	ErrLogMismatch = errors.New("does not match the replica's log")
 )
 
-// remedy is the advice to the operator for corruption that makes the whole store unusable.
-const remedy = "restart the node, because a read error may be temporary; if the error persists, " +
-	"move the whole data directory (--data-dir) aside and keep it, and start the node with the same --name and an empty directory; " +
-	"then let it rejoin the cluster if other nodes have its data, or else restore a backup (dht restore)"
-
-// corruptStoreError returns an ErrCorrupt for the whole store, with the remedy.
+// corruptStoreError returns an ErrStoreCorrupt.
 func corruptStoreError(format string, args ...any) error {
-	return fmt.Errorf("%w: %w; %s", ErrCorrupt, fmt.Errorf(format, args...), remedy)
+	return fmt.Errorf("%w: %w", ErrStoreCorrupt, fmt.Errorf(format, args...))
 }
 
 // readError adds the slot and key to an error, and translates Pebble's corruption errors to ErrCorrupt.

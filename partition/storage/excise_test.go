@@ -254,15 +254,15 @@ func TestCorruptNodeMetadataIsNotRepairable(t *testing.T) {
 	must(t, s.Scrub(unpaced))
 	repair(t, s)
 
-	expectAdvice(t, s.Damage().Err)
+	expectStoreCorrupt(t, s.Damage().Err)
 	if _, found, err := s.Meta("a"); !found {
 		t.Errorf("an intact record is gone: %v", err)
 	}
 }
 
-func expectAdvice(t *testing.T, err error) {
+func expectStoreCorrupt(t *testing.T, err error) {
 	t.Helper()
-	if !errors.Is(err, storage.ErrCorrupt) || !strings.Contains(err.Error(), "start the node with the same --name") {
-		t.Fatalf("got %v, want %v with advice", err, storage.ErrCorrupt)
+	if !errors.Is(err, storage.ErrCorrupt) || !errors.Is(err, storage.ErrStoreCorrupt) {
+		t.Fatalf("got %v, want storage.ErrStoreCorrupt", err)
 	}
 }

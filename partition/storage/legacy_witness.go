@@ -71,8 +71,8 @@ func checkWitness(fsys vfs.FS, dir string) error {
 	if !errors.Is(err, legacy.ErrDamaged) {
 		return err
 	}
-	return fmt.Errorf("%w: %w; nothing was changed: %s; if there is no other replica and no backup, "+
-		"rename %s to %s to start the node without the lost data", ErrCorrupt, err, remedy, marker, strings.TrimSuffix(marker, text)+legacy.NoWitness)
+	return fmt.Errorf("%w: %w; nothing was changed; only if there is no other replica and no backup, "+
+		"rename %s to %s to start the node without the lost data", ErrStoreCorrupt, err, marker, strings.TrimSuffix(marker, text)+legacy.NoWitness)
 }
 
 // checkExtent returns legacy.ErrDamaged if a file is missing, or corrupt within its durable extent. end returns the

@@ -260,7 +260,7 @@ func TestRotationClearsManifestCorruptionReport(t *testing.T) {
 		s := openRotating(t, mem, func(errorfs.Op) {})
 		fileBuffer(t, mem, newestFile(t, mem, "MANIFEST-*"))[20] ^= 1
 		must(t, s.Scrub(unpaced))
-		expectAdvice(t, s.Damage().Err)
+		expectStoreCorrupt(t, s.Damage().Err)
 
 		s.rotate()
 

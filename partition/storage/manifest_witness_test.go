@@ -39,7 +39,7 @@ func TestCorruptManifestIsRejectedBeforeAnythingIsDeleted(t *testing.T) {
 		for _, damaged := range [][]byte{flipped, whole[:at]} {
 			rewriteFile(t, fs, name, damaged)
 			_, err := storage.Open(options(fs))
-			expectAdvice(t, err)
+			expectStoreCorrupt(t, err)
 		}
 	}
 	if left := listFiles(t, fs); len(left) != files {

@@ -64,7 +64,7 @@ func TestPersistentReadErrorsAreCorruptionUntilScrubSucceeds(t *testing.T) {
 			t.Errorf("a read of known damage gets %v after %v", err, time.Since(start))
 		}
 		_, _ = s.Repair(t.Context()) // it may be unable to read the catalog
-		expectAdvice(t, s.Damage().Err)
+		expectStoreCorrupt(t, s.Damage().Err)
 
 		time.Sleep(length)
 		must(t, s.Scrub(unpaced))

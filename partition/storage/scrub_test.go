@@ -166,7 +166,7 @@ func TestScrubFindsCorruptManifest(t *testing.T) {
 
 	must(t, s.Scrub(unpaced))
 
-	expectAdvice(t, s.Damage().Err)
+	expectStoreCorrupt(t, s.Damage().Err)
 }
 
 func TestScrubToleratesConcurrentWritesAndCompactions(t *testing.T) {

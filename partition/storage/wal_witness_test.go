@@ -63,7 +63,7 @@ func expectRefusal(t *testing.T, fs vfs.FS, file string) {
 		t.Fatalf("opened with %+v: %v", replicas[0].Position, readKey(s, 1, 1))
 	}
 
-	expectAdvice(t, err)
+	expectStoreCorrupt(t, err)
 	if !strings.Contains(err.Error(), file) {
 		t.Errorf("got %v, want the name %s", err, file)
 	}

@@ -14,7 +14,6 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/httpapi/errcode"
-	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 )
@@ -48,7 +47,7 @@ func expectStallOnce(t *testing.T, args ...string) {
 	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/readyz" {
 			w.Header().Set(errcode.Header, errcode.LeaveStalled)
-			http.Error(w, partition.ErrUnavailable.Error()+": "+stall+"; try again", http.StatusServiceUnavailable)
+			http.Error(w, stall, http.StatusServiceUnavailable)
 			polled <- struct{}{}
 			return
 		}

@@ -49,14 +49,8 @@ type quorumLoss struct {
 	rollCall
 	cutOff bool
 	since  time.Time
-	err    error // for users: a partition.ErrNodesMissing
+	err    Problem // for users
 }
-
-// cutOffError matches partition.ErrNodesMissing, but has its own text, because the other nodes are running.
-type cutOffError string
-
-func (e cutOffError) Error() string        { return string(e) }
-func (e cutOffError) Is(target error) bool { return target == partition.ErrNodesMissing }
 
 // raftNode is the part of *fsm.Raft that Quorum uses.
 type raftNode interface {
@@ -164,24 +158,22 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 	}
 
 	lateVoters := slices.DeleteFunc(slices.Clone(call.late), func(p partition.Peer) bool { return !slices.Contains(voters, p.ID) })
+	const effect = "without a quorum there is no failover and no membership change"
 	self := shell.Quote(q.self.Address)
 	moved := fmt.Sprintf("if their addresses have changed, give the new ones: dht join --addr %s NAME:HOST:PORT", self)
 	switch {
 	case call.superseded:
-		l.err = cutOffError(call.refusal)
+		l.err = Problem{Cause: call.refusal}
 	case call.refusal != "":
-		l.err = fmt.Errorf("%w: %s; this node has no connection to %s; %s", partition.ErrNodesMissing, call.refusal, formatPeers(missing), moved)
+		l.err = nodesMissing(call.refusal+"; this node has no connection to "+formatPeers(missing), moved)
 	case len(call.uncalled) > 0:
-		l.err = fmt.Errorf("%w: %s", partition.ErrNodesMissing, describeUncalled(q.self, call.uncalled))
+		l.err = nodesMissing(describeUncalled(q.self, call.uncalled), "")
 	case responding+len(lateVoters) > len(voters)/2:
-		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change; this node can connect to %s, "+
-			"but requests time out: look for a CPU limit, swap, a frozen process or a bad network, on both sides",
-			partition.ErrNodesMissing, formatPeers(missing), formatPeers(lateVoters))
+		l.err = nodesMissing(formatPeers(missing), fmt.Sprintf("%s; this node can connect to %s, "+
+			"but requests time out: look for a CPU limit, swap, a frozen process or a bad network, on both sides", effect, formatPeers(lateVoters)))
 	default:
-		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change: "+
-			"start the missing nodes again with their data directories; %s; only if their data is lost, "+
-			"recover from the surviving nodes: dht raft recover --addr %s",
-			partition.ErrNodesMissing, formatPeers(missing), moved, self)
+		l.err = nodesMissing(formatPeers(missing), fmt.Sprintf("%s: start the missing nodes again with their data directories; %s; "+
+			"only if their data is lost, recover from the surviving nodes: dht raft recover --addr %s", effect, moved, self))
 	}
 	return l
 }
@@ -193,8 +185,8 @@ func (q *Quorum) cutOffLoss(call rollCall) *quorumLoss {
 	if len(call.unreachable) > 0 {
 		detail = "; this node cannot reach " + formatPeers(call.unreachable)
 	}
-	l.err = cutOffError(fmt.Sprintf("no Raft leader reaches this node at %s, although this node can reach a quorum: check the network, "+
-		"check --host and --advertise, and look for hung disks in dht status%s", q.self.Address, detail))
+	l.err = Problem{Cause: fmt.Sprintf("no Raft leader reaches this node at %s, although this node can reach a quorum: check the network, "+
+		"check --host and --advertise, and look for hung disks in dht status%s", q.self.Address, detail)}
 	return l
 }
 

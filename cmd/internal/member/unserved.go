@@ -44,7 +44,7 @@ func (q *Quorum) unservedErr(p partition.ID, elapsed time.Duration) error {
 	case l != nil || !isUnserved(m, nil, &m.Table[p], q.self.ID):
 		return nil
 	}
-	return fmt.Errorf("%w: %s", partition.ErrNodesMissing, describeSoleHolders(m, m.Table[p].InSync, "this partition's latest writes"))
+	return nodesMissing(describeSoleHolders(m, m.Table[p].InSync, "this partition's latest writes"))
 }
 
 // isUnserved reports whether a partition is known to be unavailable, from the viewpoint of node self. With a Raft
@@ -66,14 +66,14 @@ func (q *Quorum) CountUnserved(m *partition.Map) int {
 	return CountRows(m, func(row *partition.Row) bool { return isUnserved(m, l, row, q.self.ID) })
 }
 
-// Problem describes a quorum loss or unserved partitions, with advice for the operator; "" if there is neither.
-func (q *Quorum) Problem() string {
-	if err := q.Err(); err != nil {
-		return err.Error()
+// Problem describes a quorum loss or unserved partitions, if there is either.
+func (q *Quorum) Problem() Problem {
+	if l := q.loss(); l != nil {
+		return l.err
 	}
 	m := q.raft.Map()
 	if m == nil {
-		return ""
+		return Problem{}
 	}
 
 	var holders []partition.NodeID
@@ -86,13 +86,14 @@ func (q *Quorum) Problem() string {
 	}
 
 	if count == 0 {
-		return ""
+		return Problem{}
 	}
-	return fmt.Sprintf("%s cannot be served: %s", english.Count(count, "partition", "partitions"), describeSoleHolders(m, holders, "them"))
+	cause, remedy := describeSoleHolders(m, holders, "them")
+	return Problem{english.Count(count, "partition", "partitions") + " cannot be served: " + cause, remedy}
 }
 
-// describeSoleHolders returns the advice for data that only these unreachable peers have.
-func describeSoleHolders(m *partition.Map, ids []partition.NodeID, data string) string {
+// describeSoleHolders says that only these unreachable peers have some data, and what to do.
+func describeSoleHolders(m *partition.Map, ids []partition.NodeID, data string) (cause, remedy string) {
 	holders := slices.DeleteFunc(slices.Clone(m.Peers), func(p partition.Peer) bool { return !slices.Contains(ids, p.ID) })
 	giveUp := "give up"
 	if m.ActivePeers() == 0 { // dht forget is refused
@@ -100,11 +101,11 @@ func describeSoleHolders(m *partition.Map, ids []partition.NodeID, data string) 
 	}
 
 	if len(holders) == 1 {
-		return fmt.Sprintf("only %s has %s, and it does not respond: start it again; "+
-			"if its data is permanently lost and it is not running anywhere, %s its latest writes: dht forget --lose-data %s",
-			formatPeers(holders), data, giveUp, shell.Operand(holders[0].Name))
+		return fmt.Sprintf("only %s has %s, and it does not respond: start it again", formatPeers(holders), data),
+			fmt.Sprintf("if its data is permanently lost and it is not running anywhere, %s its latest writes: dht forget --lose-data %s",
+				giveUp, shell.Operand(holders[0].Name))
 	}
-	return fmt.Sprintf("only %s have %s, and they do not respond: start them again; "+
-		"if their data is permanently lost and they are not running anywhere, "+
-		"%s their latest writes with dht forget --lose-data NAME for each node", formatPeers(holders), data, giveUp)
+	return fmt.Sprintf("only %s have %s, and they do not respond: start them again", formatPeers(holders), data),
+		fmt.Sprintf("if their data is permanently lost and they are not running anywhere, "+
+			"%s their latest writes with dht forget --lose-data NAME for each node", giveUp)
 }

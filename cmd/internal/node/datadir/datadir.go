@@ -23,16 +23,11 @@ const (
 	raftPrefix = "raft-"
 )
 
-const startEmptyAdvice = "check with dht status that the other nodes can read all keys, move the data directory aside and keep it, " +
-	"then start the node with the same --name and let it rejoin the cluster"
-
 // Errors for a data directory that no node can start with.
 var (
 	ErrOtherFormat = errors.New("the data directory was written by another release of this program: run that release")
-	ErrNoRaft      = errors.New("the Raft directory (with this node's Raft votes) is missing: " +
-		"put it back if it was moved; otherwise " + startEmptyAdvice + "; if only this node has the data, see dht raft recover --help")
-	ErrNoStore = errors.New("the store is missing or empty, though the node has run before: " +
-		"put it back if it was moved or is not mounted; otherwise " + startEmptyAdvice)
+	ErrNoRaft      = errors.New("the Raft directory (with this node's Raft votes) is missing")
+	ErrNoStore     = errors.New("the store is missing or empty, though the node has run before")
 )
 
 // dataPath returns the path of name in the data directory, or "" if the node runs in memory.

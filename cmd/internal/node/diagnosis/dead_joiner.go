@@ -2,7 +2,6 @@ package diagnosis
 
 import (
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 )
@@ -19,5 +18,5 @@ func isDeadJoiner(m *partition.Map, id partition.NodeID) bool {
 
 func deadJoinerRemedy(name string) string {
 	return "; it has not received all its replicas, but counts as a member, so writes stop while any other node is down; " +
-		"start it again, or remove it for good: dht forget " + shell.Operand(name)
+		startOrForget(name)
 }
