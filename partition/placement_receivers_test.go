@@ -73,7 +73,7 @@ func TestPlanEvensOutFirstReceivers(t *testing.T) {
 		"equal nodes":       {afterTwoLosses("", 1, 1, 1, 1, 1), 0x4700cdfe6ce15a3d},
 		"weights":           {afterTwoLosses("", 2, 2, 1, 2, 2, 3, 3), 0x45d0bfa4bd47279},
 		"two zones":         {afterTwoLosses("xyxxyy", 1, 1, 1, 1, 1, 1), 0x57486a4743fd42d3},
-		"three zones":       {afterTwoLosses("xyxxyyzzzz", 1, 1, 1, 1, 1, 1, 1, 1, 1, 1), 0},
+		"three zones":       {afterTwoLosses("xyxxyyzzzz", 1, 1, 1, 1, 1, 1, 1, 1, 1, 1), 0xf58cf93d572311e9},
 		"zones and weights": {afterTwoLosses("xyxxyyzz", 2, 2, 1, 2, 1, 2, 2, 3), 0xd9d88872ec16c17c},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -108,7 +108,7 @@ func TestTransferStatusReportsSnapshotProgress(t *testing.T) {
 func TestLowBandwidthLimitDoesNotMakeTransferResendKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const values, rate = 8, chunkBytes / 16
-		w := &world{t: t, shared: newSharedMap(shape{partitions: 1, replicas: 2, nodes: 2}), net: newNetwork(7), nodes: make(map[id]*node)}
+		w := &world{t: t, shared: newSharedMap(shape{partitions: 1, replicas: 1, nodes: 2}), net: newNetwork(7), nodes: make(map[id]*node)}
 		defer w.close()
 		w.edit = func(c *Config) { c.BackgroundRate = rate }
 		w.start(1, newDiskInMemory(), 1)
@@ -118,7 +118,7 @@ func TestLowBandwidthLimitDoesNotMakeTransferResendKeys(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		start := time.Now()
-		w.shared.place(func(int) []id { return []id{1, 2} })
+		w.shared.place(func(int) []id { return []id{2} }) // a second copy would not be throttled
 		w.waitUntilPlaced(10 * time.Minute)
 		if took, want := time.Since(start), (values-1)*chunkBytes/rate*time.Second; took < want-time.Second || took > want+5*time.Second {
 			t.Errorf("the transfer took %v, want about %v", took, want)

@@ -3,11 +3,14 @@
 package cluster_test
 
 import (
+	"context"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -69,13 +72,55 @@ func TestRestartAfterLoweringReplicasKeepsSecondCopyWhileNodeIsDown(t *testing.T
 	destroyOneAndVerify(t, pairs.Union(missed), up, down)
 }
 
-// A partition needs only one replica for writes until it has had all three for the first time.
 func TestRestartWhileTwoNodesGrowToFourKeepsSecondCopy(t *testing.T) {
 	t.Parallel()
 	nodes, pairs := startWithOldKeys(t, 2, slowValueBytes, slowMoves...)
 	nodes = addNodes(t, nodes, 2, slowMoves)
 	restartSourceOfMoves(t, nodes)
 	destroyOneAndVerify(t, pairs, nodes)
+}
+
+func TestGrowingClusterAcknowledgesNoWriteOnOneDisk(t *testing.T) {
+	t.Parallel()
+	nodes, pairs := startWithOldKeys(t, 2, slowValueBytes, slowMoves...)
+	nodes = addNodes(t, nodes, 1, slowMoves)
+	stopAndAwaitDown(t, nodes[1], nodes[0])
+	acknowledged := tryWrites(nodes[0], harness.NumberedPairs("new", 128))
+	t.Logf("%d new keys were acknowledged", len(acknowledged))
+	destroyAndVerify(t, pairs.Union(acknowledged), nodes[0], nodes[2], nodes[1])
+}
+
+func TestLeaveIsRefusedIfOneOfThreeNodesIsDown(t *testing.T) {
+	t.Parallel()
+	nodes, pairs := startWithOldKeys(t, 3, 100, "--partitions", "16")
+	stopAndAwaitDown(t, nodes[2], nodes[0])
+	missed := harness.NumberedPairs("missed", 200)
+	harness.Load(t, missed, nodes[:2]...)
+
+	refusal := harness.RunCLI(t, nodes[1], harness.ExitFailure, "leave").Stderr
+	for _, words := range []string{"only 1 node would stay up", nodes[2].Name, "dht forget"} {
+		if !strings.Contains(refusal, words) {
+			t.Errorf("the output of dht leave lacks %q:\n%s", words, refusal)
+		}
+	}
+	destroyAndVerify(t, pairs.Union(missed), nodes[0], nodes[1], nodes[2])
+}
+
+func TestCrashOfLeaverKeepsSecondCopyWhileTwoNodesMoveToNewMachines(t *testing.T) {
+	t.Parallel()
+	nodes, pairs := startWithOldKeys(t, 2, slowValueBytes, slowMoves...)
+	nodes = addNodes(t, nodes, 2, slowMoves)
+	leaver, client := nodes[1], nodes[1].Client
+	left := make(chan error, 1)
+	go func() { left <- client.Leave() }()
+	id := peerOf(awaitRing(t, nodes[0], "the leave has begun", func(r *harness.Ring) bool { return peerOf(r, leaver).State == "leaving" }), leaver).ID
+
+	leaver.Kill()
+	<-left
+	awaitRing(t, nodes[0], "the leaver is out of sync", func(r *harness.Ring) bool {
+		return !slices.ContainsFunc(r.Table, func(row harness.RingRow) bool { return slices.Contains(row.InSync, id) })
+	})
+	destroyAndVerify(t, pairs, nodes[0], nodes[2], leaver)
 }
 
 func TestLeaveKeepsSecondCopyWhileNodeIsDown(t *testing.T) {
@@ -145,6 +190,27 @@ func addNodes(t *testing.T, nodes []*harness.Node, count int, args []string) []*
 		return err
 	})
 	return nodes
+}
+
+// tryWrites puts all pairs at once, and returns those that are acknowledged within a few seconds.
+func tryWrites(n *harness.Node, pairs harness.Pairs) harness.Pairs {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	defer cancel()
+
+	var mu sync.Mutex
+	var writes sync.WaitGroup
+	acknowledged := make(harness.Pairs)
+	for key, value := range pairs {
+		writes.Go(func() {
+			if res, err := n.DoContext(ctx, http.MethodPut, harness.KeyPath(key), []byte(value)); err == nil && res.Status == http.StatusOK {
+				mu.Lock()
+				defer mu.Unlock()
+				acknowledged[key] = value
+			}
+		})
+	}
+	writes.Wait()
+	return acknowledged
 }
 
 // awaitRing returns the node's partition map, once isReached accepts it.
@@ -220,9 +286,8 @@ func stopAndAwaitDown(t *testing.T, n, observer *harness.Node) {
 	awaitRing(t, observer, n.Name+" is down", func(r *harness.Ring) bool { return peerOf(r, n).State == "down" })
 }
 
-// destroyOneAndVerify kills and forgets one of the nodes that are up, and reads all pairs. It prefers a node that has
-// a partition's only copy, and otherwise one whose partitions are moving. The stopped nodes start again only after
-// the kill, so that they cannot copy anything first.
+// destroyOneAndVerify calls destroyAndVerify for one of the nodes that are up. It prefers a node that has a partition's
+// only copy, and otherwise one whose partitions are moving.
 func destroyOneAndVerify(t *testing.T, pairs harness.Pairs, up []*harness.Node, stopped ...*harness.Node) {
 	t.Helper()
 	ring := newestRing(t, up)
@@ -238,12 +303,17 @@ func destroyOneAndVerify(t *testing.T, pairs harness.Pairs, up []*harness.Node, 
 	}
 	victim := slices.MaxFunc(up, func(a, b *harness.Node) int { return harm(a) - harm(b) })
 	t.Logf("%s is destroyed, with the only copy of %d partitions", victim.Name, only[victim.Name])
+	destroyAndVerify(t, pairs, victim, harness.Without(up, victim)[0], stopped...)
+}
 
+// destroyAndVerify kills and forgets the victim, and reads all pairs through the survivor. The stopped nodes start again
+// only after the kill, so that they cannot copy anything first.
+func destroyAndVerify(t *testing.T, pairs harness.Pairs, victim, survivor *harness.Node, stopped ...*harness.Node) {
+	t.Helper()
 	victim.Kill()
 	for _, n := range stopped {
 		n.Restart()
 	}
-	survivor := harness.Without(up, victim)[0]
 	harness.RunCLI(t, survivor, harness.ExitOK, "forget", victim.Name, "--lose-data", "--yes")
 	harness.VerifyValues(t, pairs, survivor)
 }
