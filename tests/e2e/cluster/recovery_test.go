@@ -104,6 +104,8 @@ func TestRecoveredClusterFencesOldQuorum(t *testing.T) {
 		harness.ExpectExit(t, recoverNode(t, n, "--yes"), harness.ExitOK)
 	}
 	must(t, survivors[1].Join(survivors[0].Contact()))
+	harness.ExpectExit(t, harness.RunCLI(t, survivors[0], harness.ExitFailure, "get", lost[0]), harness.ExitFailure, "dht raft recover --lose-data")
+	harness.ExpectExit(t, recoverNode(t, survivors[1], "--lose-data"), harness.ExitOK, "serves all partitions")
 	if after := harness.CheckCluster(t, kept, survivors...); after.Cluster == ring.Cluster {
 		t.Errorf("the cluster's id is still %s", after.Cluster)
 	}

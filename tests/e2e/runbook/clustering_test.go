@@ -140,9 +140,6 @@ func TestBackupIncludesKeysMergedFromAnotherCluster(t *testing.T) {
 	p := startProduction(t, shape{nodes: 3, replicas: 2})
 	other := *p.deployment
 	other.nodes = []*node{p.addNode(), p.addNode()}
-	for _, n := range other.nodes {
-		n.env["DHT_BOOTSTRAP_EXPECT"] = "peer4,peer5"
-	}
 	other.startNodes()
 	other.awaitSettled()
 
@@ -157,8 +154,10 @@ func TestBackupIncludesKeysMergedFromAnotherCluster(t *testing.T) {
 	p.shop.resume()
 	p.awaitPoint()
 
+	refused := p.try("join", "--addr", other.nodes[0].address, p.nodes[0].address)
+	harness.ExpectExit(t, refused, harness.ExitFailure, "both sides have written the key shop/", "--lose-data")
 	for _, n := range other.nodes {
-		p.run("join", "--addr", n.address, p.nodes[0].address)
+		p.run("join", "--lose-data", "--addr", n.address, p.nodes[0].address)
 	}
 	p.awaitSettled()
 
@@ -189,9 +188,9 @@ func TestRecoveryDrillOnClonedDisksDoesNotAffectProduction(t *testing.T) {
 
 	p.roll(p.nodes[:1], copyNode)
 	drill.startNodes()
-	drill.awaitOutput("keep the labels different", "ready")
+	drill.awaitOutput("may be a copy", "ready")
 	for _, args := range [][]string{{"leave", "peer3"}, {"bench", "--all-nodes"}} {
-		harness.ExpectExit(t, drill.try(args...), harness.ExitFailure, "another deployment")
+		harness.ExpectExit(t, drill.try(args...), harness.ExitFailure, "may be a copy")
 	}
 
 	// The drill has no quorum yet, so dht restore looks for other nodes. It must not restore the deleted key in

@@ -45,14 +45,13 @@ func TestRunbookRecoversDataWhenSoleReplicaIsCorrupt(t *testing.T) {
 
 func TestRunbookRecoversDataOfCorruptSingleNodeCluster(t *testing.T) {
 	t.Parallel()
-	p := startProduction(t, shape{nodes: 1, replicas: 3, env: map[string]string{"DHT_BOOTSTRAP_EXPECT": "peer1"}})
+	p := startProduction(t, shape{nodes: 1, replicas: 3})
 	damaged := p.nodes[0]
 	p.corruptDisk(damaged)
 	p.shop.pause()
 	p.awaitPoint()
 
 	fresh := p.addNode()
-	delete(fresh.env, "DHT_BOOTSTRAP_EXPECT")
 	fresh.start()
 	p.run("ready", "--wait", "--addr", fresh.address)
 	p.joinDamaged(damaged, fresh)

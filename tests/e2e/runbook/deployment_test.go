@@ -42,8 +42,7 @@ func (d *deployment) addNode() *node {
 	}
 	n.unit = newUnit(d.t, n.name, map[string]string{
 		"DHT_NAME": n.name, "DHT_HOST": "127.0.0.1", "DHT_DATA_DIR": n.dataDir,
-		"DHT_BOOTSTRAP_EXPECT": "peer1,peer2,peer3", "DHT_CLUSTER_LABEL": d.label, "DHT_RETIRE_ON_LEAVE": "true",
-		"DHT_SECRET_FILE": d.secretFile, "DHT_TOKENS": d.tokens.Path,
+		"DHT_CLUSTER_LABEL": d.label, "DHT_SECRET_FILE": d.secretFile, "DHT_TOKENS": d.tokens.Path,
 		"DHT_PARTITIONS": strconv.Itoa(partitions), "DHT_REPLICAS": strconv.Itoa(d.replicas),
 	}, "serve")
 	n.takeNewAddress()

@@ -23,7 +23,7 @@ var (
 	moveAsideBlock   = block{"recovery.md", "mv /var/lib/dht"}
 	saveKeysBlock    = block{"recovery.md", "--cluster-label salvage"}
 	restoreKeysBlock = block{"recovery.md", "dht restore peer3.dht"}
-	readmitBlock     = block{"recovery.md", "dht leave --addr"}
+	readmitBlock     = block{"recovery.md", "dht leave --alone --addr"}
 )
 
 func (b block) text(t *testing.T) string {

@@ -37,7 +37,6 @@ func TestMovingClusterToNewNodesLosesNoWrites(t *testing.T) {
 	}
 	must(t, lock.Unlock(t.Context()))
 
-	later.env["DHT_BOOTSTRAP_EXPECT"] = "peer4,peer5,peer6"
 	p.nodes = append(p.nodes, later)
 	p.startNodes()
 	p.awaitSettled()

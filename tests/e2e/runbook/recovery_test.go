@@ -138,6 +138,7 @@ func recoverFromQuorumLoss(p *production) {
 	for _, n := range slices.Concat(survivors[1:], lost) {
 		p.run("join", "--addr", n.address, survivors[0].address)
 	}
+	p.run("raft", "recover", "--lose-data", "--addr", survivors[0].address)
 	p.awaitSettled()
 	p.restoreIntoNewCluster()
 
