@@ -15,7 +15,7 @@ func TestTokenIsNotSentInCleartextToDiscoveredNodes(t *testing.T) {
 	t.Setenv("DHT_TOKEN", "a token of the tests")
 	file := filepath.Join(t.TempDir(), "backup")
 	for _, c := range []struct{ line, says string }{
-		{"watch k", ""}, {"backup " + file, "other nodes are skipped"}, {"verify -t 100ms", "1 other nodes are skipped"},
+		{"watch k", ""}, {"backup --consistent=false " + file, "other nodes are skipped"}, {"verify -t 100ms", "1 other nodes are skipped"},
 		{"bench --all-nodes -t 100ms --keys 1", "could be read"},
 	} {
 		ctx, cancel := context.WithCancel(t.Context())

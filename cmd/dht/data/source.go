@@ -136,12 +136,14 @@ func (s *backupSource) checkNotInFuture(selected repository.Point) error {
 }
 
 // checkNoLoss returns an error if the latest point may lack keys that an earlier point has, because the cluster lost
-// them. Only the user knows whether they have been restored since. A replaced cluster does not count, because the user
-// has accepted it with dht backup --full.
+// them. Only the user knows whether they have been restored since. The points of a former cluster do not count, because
+// the user has accepted its replacement with dht backup --full.
 func checkNoLoss(points []repository.Point) error {
 	for i, after := range slices.Backward(points) {
-		before, ok := repository.BeforeLoss(points, i)
-		if ok && after.Loss != repository.Replaced {
+		if after.Loss == repository.Replaced {
+			break
+		}
+		if before, ok := repository.BeforeLoss(points, i); ok {
 			return fmt.Errorf("%s between the restore points of %s and %s, so the latest point may lack keys. "+
 				"Choose a point: --at %[2]s has the lost keys, and --at %[4]s is the latest", after.Loss.Clause(),
 				before.Time.Format(repository.TimeFormat), after.Time.Format(repository.TimeFormat),

@@ -119,6 +119,6 @@ func (p *production) audit() {
 	p.awaitPoint()
 	p.run("restore", "--check", p.repository)
 	spare := harness.Start(p.t, "spare", "--partitions", "4")
-	harness.RunCLI(p.t, spare, harness.ExitOK, "restore", p.repository)
+	harness.RunCLI(p.t, spare, harness.ExitOK, "restore", p.repository, "--at", "0s") // required after a loss of data
 	p.shop.compare("the last point", harness.RunCLI(p.t, spare, harness.ExitOK, "export").Stdout)
 }
