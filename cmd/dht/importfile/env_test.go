@@ -9,7 +9,7 @@ func TestEnvFileParsing(t *testing.T) {
 	check(t, map[string]example{
 		"plain":          {"# settings\r\n\r\nA=1\r\nexport b_c = x y \r\nEMPTY=\r\nURL=http://h/?a=b,c#d", Options{}, "A=1\nb_c=x y\nEMPTY=\nURL=http://h/?a=b,c#d"},
 		"comments":       {"A=1 # one\nB= # none\nC=\"# x\" # y\nD=#fff\n", Options{}, "A=1\nB=\nC=# x\nD=#fff"},
-		"quotes":         {`A="a\n\"b\" \d"` + "\n" + `B='a\n'` + "\nC=it's\n", Options{}, "note: line 1 …--escapes no\nA=a\n\"b\" \\d\nB=a\\n\nC=it's"},
+		"quotes":         {`A="a\n\"b\" \\d"` + "\n" + `B='a\n'` + "\nC=it's\n", Options{}, "A=a\n\"b\" \\d\nB=a\\n\nC=it's"},
 		"several lines":  {"A=\"x\r\n\r\nB=y\"\r\nC=1\r\n", Options{}, "note: line 1 has a CR…--verbatim\nA=x\n\nB=y\nC=1"},
 		"variables":      {"A=${B}\n", Options{}, "note: line 1 …not expanded\nA=${B}"},
 		"bad lines":      {"A=1\nsesame\nB='a'sesame\nC=3", Options{}, "A=1\nfailed: line 2: the line is not NAME=value\nfailed: line 3: text follows the closing quote: put the whole value into one pair of quotes…\nC=3"},
@@ -24,19 +24,23 @@ func TestEnvFileParsing(t *testing.T) {
 func TestEnvDialects(t *testing.T) {
 	const properties = "a.b=Jos\\u00e9\\: \\\n  \"x\" #1\n"
 	check(t, map[string]example{
-		"backticks":            {"A=`it's \"fine\" #1`\n", Options{}, `A=it's "fine" #1`},
-		"a command":            {"A=`date`\n", Options{}, "note: line 1 …--quotes yes\nA=`date`"},
-		"an escaped quote":     {`A='Baker\'s corner'`, Options{}, "A=Baker's corner"},
-		"a Windows folder":     {`A='C:\dir\'`, Options{}, "note: line 1 …--escapes yes\n" + `A=C:\dir\`},
-		"a Windows path":       {`A=C:\Users\new`, Options{}, `A=C:\Users\new`},
-		"properties":           {`url=http\://h`, Options{}, "note: line 1 ….properties…--quotes no --escapes yes\n" + `url=http\://h`},
-		"properties, as told":  {properties, Options{Quotes: No, Escapes: Yes}, `a.b=José: "x" #1`},
-		"braces in a comment":  {"# Replace {name} below\nA=1\n", Options{}, "A=1"},
-		"a tab in a comment":   {"#\tsettings\nA=1\n", Options{}, "A=1"},
-		"joined files":         {"A=1\n\uFEFF# more\n\uFEFF\n\uFEFFB=2\n", Options{}, "A=1\nB=2"},
-		"only comments":        {"# A=1\n\n# B=2\n", Options{}, ""},
-		"an object in a value": {"A='\n{\"max\":1}\n'\n", Options{}, "A=\n{\"max\":1}\n"},
-		"a record in a value":  {"A='\n{\"key\":\"k\",\"value\":\"v\"}\n'\n", Options{}, "A=\n{\"key\"…\n"},
+		"backticks":             {"A=`it's \"fine\" #1`\n", Options{}, `A=it's "fine" #1`},
+		"a command":             {"A=`date`\n", Options{}, "note: line 1 …--quotes yes\nA=`date`"},
+		"an escaped quote":      {`A='Baker\'s corner'`, Options{}, "A=Baker's corner"},
+		"a Windows folder":      {`A='C:\dir\'`, Options{}, "note: line 1 …--escapes yes\n" + `A=C:\dir\`},
+		"a Windows path":        {`A=C:\Users\new`, Options{}, `A=C:\Users\new`},
+		"a quoted Windows path": {"A=1\n" + `B="C:\Users\new"`, Options{}, "refused: line 2 …--escapes no…--escapes yes"},
+		"a path of escapes":     {`A="C:\temp"`, Options{}, "refused: line 1 …--escapes no…"},
+		"a path, as told":       {`A="C:\Users\new"`, Options{Escapes: No}, `A=C:\Users\new`},
+		"an escaped path":       {`A="C:\\Users\\new"`, Options{}, `A=C:\Users\new`},
+		"properties":            {`url=http\://h`, Options{}, "note: line 1 ….properties…--quotes no --escapes yes\n" + `url=http\://h`},
+		"properties, as told":   {properties, Options{Quotes: No, Escapes: Yes}, `a.b=José: "x" #1`},
+		"braces in a comment":   {"# Replace {name} below\nA=1\n", Options{}, "A=1"},
+		"a tab in a comment":    {"#\tsettings\nA=1\n", Options{}, "A=1"},
+		"joined files":          {"A=1\n\uFEFF# more\n\uFEFF\n\uFEFFB=2\n", Options{}, "A=1\nB=2"},
+		"only comments":         {"# A=1\n\n# B=2\n", Options{}, ""},
+		"an object in a value":  {"A='\n{\"max\":1}\n'\n", Options{}, "A=\n{\"max\":1}\n"},
+		"a record in a value":   {"A='\n{\"key\":\"k\",\"value\":\"v\"}\n'\n", Options{}, "A=\n{\"key\"…\n"},
 	})
 }
 

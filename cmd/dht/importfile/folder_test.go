@@ -45,3 +45,9 @@ failed: "a.csv", line 3: …
 failed: "b.txt": the table has no column "id"…
 p/2={"id":2}`)
 }
+
+func TestBackupRepositoryIsNotImportedAsFiles(t *testing.T) {
+	root := makeFolder(t, map[string]string{"chain-000001/0000-20261226T140400.021Z-5c1e09aa.zst": ""})
+	got := describe(Options{}, func(o Options) (*Source, error) { return OpenFolder(root, o), nil })
+	expect(t, "a repository", got, "stopped: …use dht restore")
+}

@@ -72,10 +72,18 @@ func (obj object) ttl(o *Options) (time.Duration, error) {
 	}
 
 	raw, err := obj.field(o.TTL)
-	if err != nil {
-		o.warnf("a value is imported without a TTL, because %v: check --ttl-field", err)
+	switch {
+	case errors.Is(err, errRepeatedField):
+		return 0, err
+	case err != nil && o.unknownTTLField.cause == nil && !o.Verbatim:
+		o.unknownTTLField.cause = fmt.Errorf("none of the first rows would expire, because %w: correct --ttl-field, or leave it out; "+
+			"if only later rows have that field, add --verbatim", err)
+		return 0, nil
+	case err != nil:
 		return 0, nil
 	}
+
+	o.unknownTTLField.isRefuted = true
 	if string(raw) == "null" {
 		return 0, nil
 	}
@@ -178,13 +186,15 @@ func checkJSON(text []byte) error {
 	return err
 }
 
+var errRepeatedField = errors.New("twice")
+
 // field returns the value of the named member. If there is no such member, it treats name as a path into nested
 // objects, such as user.id.
 func (obj object) field(name string) ([]byte, error) {
 	i := findName(obj.names, name)
 	if i >= 0 {
 		if slices.Contains(obj.names[i+1:], obj.names[i]) {
-			return nil, fmt.Errorf("the object has the field %.80q twice", name)
+			return nil, fmt.Errorf("the object has the field %.80q %w", name, errRepeatedField)
 		}
 		return obj.values[i], nil
 	}

@@ -1,11 +1,13 @@
 package importfile
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+	"time"
 )
 
-func TestBase64ExportsGetMigrationAdvice(t *testing.T) {
+func TestBase64ExportsAreRefusedWithMigrationAdvice(t *testing.T) {
 	for _, export := range []string{
 		`[{"key":"a","flags":0,"value":"aGk="}]`,
 		`[{"key":"icon","value":"dGlja2V0","base64":true}]`,
@@ -17,22 +19,27 @@ func TestBase64ExportsGetMigrationAdvice(t *testing.T) {
 	} {
 		for _, o := range []Options{{}, {Key: "key"}, {Key: "key", Value: "value"}} {
 			got := read(export, o)
-			if !strings.Contains(got, "base64") || !strings.Contains(got, "migration.md") {
+			if strings.Contains(got, "=aGk=") || strings.Contains(got, "=dGlja2V0") || strings.HasPrefix(got, "note") || !strings.Contains(got, "base64") || !strings.Contains(got, "migration.md") {
 				t.Errorf("%s with %+v: got %s", export, o, got)
 			}
 		}
 	}
 	expect(t, "not base64", read(`[{"key":"a","flags":0,"value":"hi!"}]`, Options{Key: "key", Value: "value"}), "a=hi!")
+	expect(t, "base64 by chance", read(`[{"key":"a","flags":0,"value":"true"},{"key":"b","flags":0,"value":"false"}]`, Options{Key: "key", Value: "value"}), "a=true\nb=false")
+	expect(t, "as told", read(`[{"key":"a","flags":0,"value":"aGk="}]`, Options{Key: "key", Value: "value", Verbatim: true}), "a=aGk=")
 	expect(t, "marked as text", read(`[{"key":"a","value":"text","base64":false}]`, Options{Key: "key", Value: "value"}), "a=text")
 }
 
-func TestTTLThatLooksLikeUnixTimeCausesWarning(t *testing.T) {
-	const warned = "note: line …57 years…Unix time…migration.md…\nk=v for 500000h0m0s"
+func TestTTLThatLooksLikeUnixTimeIsRefused(t *testing.T) {
+	const refused = "refused: line …Unix time…migration.md"
+	soon := fmt.Sprint(time.Now().Unix() + 3600)
 	byField := Options{Key: "id", Value: "v", TTL: "ttl"}
 	check(t, map[string]example{
-		"an object": {`{"id":"k","v":"v","ttl":1800000000}`, byField, warned},
-		"a table":   {"id,v,ttl\nk,v,1800000000\n", byField, warned},
-		"a record":  {`{"key":"k","value":"v","ttl":1800000000}`, Options{}, warned},
-		"ten years": {`{"key":"k","value":"v","ttl":315360000}`, Options{}, "k=v for 87600h0m0s"},
+		"an object":        {`{"id":"k","v":"v","ttl":` + soon + `}`, byField, refused},
+		"a table":          {"id,v,ttl\nj,v,\nk,v," + soon + "\n", byField, refused},
+		"a record":         {`{"key":"k","value":"v","ttl":` + soon + `}`, Options{}, refused},
+		"an export":        {`{"key":"k","value":"v","etag":"7","ttl":` + soon + `}`, Options{}, "k=v for …"},
+		"a time long past": {`{"key":"k","value":"v","ttl":1080000000}`, Options{}, "note: line 1 …34 years…Unix time…\nk=v for 300000h0m0s"},
+		"ten years":        {`{"key":"k","value":"v","ttl":315360000}`, Options{}, "k=v for 87600h0m0s"},
 	})
 }
