@@ -106,8 +106,8 @@ func (c *slowCluster) importRows(count int, change func(line int, op *record.Ope
 		if err == nil {
 			err = p.flush()
 		}
-		if err == nil && (reported != count || len(c.written) != count || len(p.batchOf) > 0) {
-			t.Errorf("of %d rows, %d are reported, %d written, and %d kept", count, reported, len(c.written), len(p.batchOf))
+		if err == nil && (reported != count || len(c.written) != count || len(p.lastOp) > 0) {
+			t.Errorf("of %d rows, %d are reported, %d written, and %d kept", count, reported, len(c.written), len(p.lastOp))
 		}
 	})
 	return reported, err
@@ -115,13 +115,48 @@ func (c *slowCluster) importRows(count int, change func(line int, op *record.Ope
 
 func unchanged(int, *record.Operation) {}
 
+func TestPipelineSendsOnlyLastOfRepeatedPlainPuts(t *testing.T) {
+	var sent, reported []string
+	batch := func(_ context.Context, ops iter.Seq[record.Operation]) iter.Seq2[record.Answer, error] {
+		return func(yield func(record.Answer, error) bool) {
+			for op := range ops {
+				sent = append(sent, string(op.Value))
+				yield(record.Answer{Status: http.StatusOK, Record: op.Record}, nil)
+			}
+		}
+	}
+	p := newPipeline(t.Context(), batch, nil, func(at importfile.Position, result *record.Answer) {
+		reported = append(reported, fmt.Sprintf("%d%s", at.Line, result.Key))
+	})
+
+	for i, op := range []record.Operation{
+		{Record: record.Record{Key: "a"}},
+		{Record: record.Record{Key: "b"}},
+		{Record: record.Record{Key: "a"}}, // replaces line 1
+		{Record: record.Record{Key: "a"}, IfMatch: "*"},
+		{Record: record.Record{Key: "a"}},
+		{Record: record.Record{Key: "a"}},             // replaces line 5
+		{Record: record.Record{Key: "b", Type: "\n"}}, // fails, so line 2 must be written
+	} {
+		op.Value = []byte(strconv.Itoa(i + 1))
+		if err := p.add(&importfile.Row{Position: importfile.Position{Line: i + 1}, Op: op}); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	err := p.flush()
+	if got, want := fmt.Sprint(sent, reported, err), "[3 2 4 6 7] [1a 2b 3a 4a 5a 6a 7b] <nil>"; got != want {
+		t.Errorf("the lines sent, the lines reported and the error: got %s, want %s", got, want)
+	}
+}
+
 func TestPipelineKeepsOrderPerKey(t *testing.T) {
 	c := &slowCluster{t: t}
 	random := rand.New(rand.NewPCG(1, 1))
 	keys := make(map[int]string)
 
 	_, err := c.importRows(250, func(line int, op *record.Operation) {
-		op.Key = fmt.Sprint(random.IntN(60))
+		op.Key = fmt.Sprint(random.IntN(15), line%rowsPerBatch) // no key repeats within a batch
 		keys[line] = op.Key
 	})
 
@@ -241,7 +276,7 @@ func TestImportReportsFailureWhileInputIsBlocked(t *testing.T) {
 
 func TestInterruptedImportCountsLaterBatchesAndAdvisesNoResume(t *testing.T) {
 	later := &importBatch{
-		ops: make([]record.Operation, 1), positions: []importfile.Position{{Line: 9}},
+		ops: make([]record.Operation, 1), rows: []batchRow{{position: importfile.Position{Line: 9}}},
 		results: []record.Answer{{Status: http.StatusOK}}, done: make(chan struct{}),
 	}
 	close(later.done)
