@@ -36,18 +36,19 @@ case $answer in
 *) echo "${nodes%% *} responds with status $answer" >&2; exit 1 ;;
 esac
 
-# renew extends the lock through any node. It fails if the lock is lost, or is about to expire.
+# renew extends the lock through any node. It fails if the lock is lost, or expires in a second or two.
 renew() {
 	while true; do
 		for node in $nodes; do
 			now=$(date +%s)
-			left=$((renewed + hold - 1 - now))
+			left=$((renewed + hold - 2 - now))
 			[ "$left" -gt 0 ] || return 1
 			case $(ask --max-time $(((left + 1) / 2)) -X PATCH -H "If-Match: $version" -H "DHT-TTL: $hold" -w '%{http_code}' "$node/$lock") in
 			200) renewed=$now; return 0 ;;
 			4*) return 1 ;;
 			esac
 		done
+		[ "$left" -gt 1 ] || return 1
 		sleep 1
 	done
 }
@@ -57,7 +58,10 @@ job=$!
 (
 	# Renew the lock as long as the command runs, even if this script is killed. If it is lost, the command must stop.
 	while sleep $((hold / 3)) && kill -0 "$job"; do
-		renew || { kill "$job"; break; }
+		renew && continue
+		kill "$job"
+		(sleep 1; kill -KILL "$job") & # before the lock expires
+		break
 	done
 ) >/dev/null 2>&1 & # Its "sleep" outlives this script, and must not keep the output open for whoever reads it.
 renewal=$!

@@ -6,14 +6,17 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"pipelinedht/httpapi/record"
 	"pipelinedht/tests/harness"
 )
 
@@ -33,12 +36,8 @@ func TestMigrationFromEtcdAndConsul(t *testing.T) {
 	} {
 		must(t, os.WriteFile(filepath.Join(programs, name), fmt.Appendf(nil, "#!/bin/sh\ncat <<'END'\n%s\nEND\n", text), 0o755))
 	}
-	page, err := os.ReadFile("../../../docs/guides/migration.md")
-	must(t, err)
-	for line := range strings.Lines(string(page)) {
-		if strings.HasPrefix(line, "etcdctl ") || strings.HasPrefix(line, "consul ") {
-			runShellAgainst(t, n, "PATH="+programs+":$PATH; "+line)
-		}
+	for _, program := range []string{"etcdctl get", "consul kv export"} {
+		runShellAgainst(t, n, "cd '"+programs+"'; PATH=$PWD:$PATH; "+migrationRecipe(t, program))
 	}
 	for key, value := range map[string]string{"config/a": "é 1", "config/b": "\xff\x00", "app/dir/": "", "app/x": "hello"} {
 		harness.ExpectOutput(t, n, value, "get", key)
@@ -51,18 +50,66 @@ func TestMigrationFromCloudflareDecodesOnlyMarkedValues(t *testing.T) {
 	harness.Need(t, "jq")
 	n := harness.Start(t, "peer1")
 	dir := harness.Dir(t, "export")
-	const export = `[{"key":"icon","value":"/wA=","base64":true},{"key":"a","value":"text","base64":false},{"key":"b","value":"text"}]`
+	const export = `[{"key":"icon","value":"/wA=","base64":true},{"key":"a","value":"text","base64":false},{"key":"b","value":"text"},
+		{"key":"soon","value":"v","expiration_ttl":600},{"key":"later","value":"v","expiration":4000000000},
+		{"key":"expired","value":"v","expiration":1700000000}]`
 	must(t, os.WriteFile(filepath.Join(dir, "kv.json"), []byte(export), 0o600))
-	page, err := os.ReadFile("../../../docs/guides/migration.md")
-	must(t, err)
 
-	for line := range strings.Lines(string(page)) {
-		if strings.Contains(line, " kv.json ") {
-			runShellAgainst(t, n, "cd '"+dir+"'; "+line)
-		}
-	}
+	runShellAgainst(t, n, "cd '"+dir+"'; "+migrationRecipe(t, " kv.json "))
+	expectExpiringKeys(t, n, "later", "soon")
 	for key, value := range map[string]string{"icon": "\xff\x00", "a": "text", "b": "text"} {
 		harness.ExpectOutput(t, n, value, "get", key)
+	}
+	harness.ExpectOutput(t, n, "a\nb\nicon\nlater\nsoon\n", "keys")
+}
+
+func TestMigrationFromDynamoDBKeepsEveryLiveRow(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "python3")
+	n := harness.Start(t, "peer1")
+	dir := harness.Dir(t, "export")
+	const longRow = `{"id":12345678901234567891,"price":0.10000000000000000001}`
+	rows := fmt.Sprintf(`{"id":"zero","ttl":0}
+{"id":"negative","ttl":-1}
+{"id":"text","ttl":"never"}
+{"id":"expired","ttl":%d}
+{"id":"expiring","ttl":%d}
+`, time.Now().Unix()-3600, time.Now().Unix()+3600)
+	must(t, os.WriteFile(filepath.Join(dir, "rows.ndjson"), []byte(rows+longRow), 0o600))
+
+	runShellAgainst(t, n, "cd '"+dir+"'; "+migrationRecipe(t, " rows.ndjson "))
+	harness.ExpectOutput(t, n, "12345678901234567891\nexpiring\nnegative\ntext\nzero\n", "keys")
+	harness.ExpectOutput(t, n, longRow, "get", "12345678901234567891")
+	expectExpiringKeys(t, n, "expiring")
+}
+
+// migrationRecipe returns the first shell code block of docs/guides/migration.md that contains text.
+func migrationRecipe(t *testing.T, text string) string {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/guides/migration.md")
+	must(t, err)
+	for _, rest := range strings.Split(string(page), "```sh\n")[1:] {
+		if code, _, _ := strings.Cut(rest, "```"); strings.Contains(code, text) {
+			return code
+		}
+	}
+	t.Fatalf("the migration guide has no code block with %q", text)
+	return ""
+}
+
+// expectExpiringKeys fails the test unless exactly these keys have a TTL.
+func expectExpiringKeys(t *testing.T, n *harness.Node, want ...string) {
+	t.Helper()
+	var got []string
+	for line := range strings.Lines(harness.RunCLI(t, n, harness.ExitOK, "export").Stdout) {
+		r, err := record.Parse([]byte(line))
+		must(t, err)
+		if r.TTL > 0 {
+			got = append(got, r.Key)
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the keys with a TTL: got %q, want %q", got, want)
 	}
 }
 
@@ -142,30 +189,52 @@ func TestRedisExportNeverTruncatesValueOrDropsTTL(t *testing.T) {
 		"Redis hangs up in a length": {"$50", "", 1},
 		"the key is about to expire": {"$1\r\nv\r\n", `{"key": "k", "value": "v", "ttl": 1}` + "\n", harness.ExitOK},
 	} {
-		responses := map[string]string{
-			"SELECT": "+OK\r\n", "SCAN": "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n", "TYPE": "+string\r\n", "PTTL": ":0\r\n",
-			"GET": c.value, "INFO": "$0\r\n\r\n",
-		}
-
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
-		t.Cleanup(func() { listener.Close() })
-		go func() {
-			conn, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			defer conn.Close()
-			for words := bufio.NewScanner(conn); words.Scan(); {
-				io.WriteString(conn, responses[words.Text()])
-				if words.Text() == "GET" && c.exit != harness.ExitOK {
-					return
-				}
-			}
-		}()
-
-		if r := fromRedis(t, listener.Addr().String()); r.Exit != c.exit || r.Stdout != c.want || strings.Contains(r.Stderr, "Traceback") {
+		address := startFakeRedis(t, map[string]string{"TYPE": "+string\r\n", "GET": c.value}, c.exit != harness.ExitOK)
+		if r := fromRedis(t, address); r.Exit != c.exit || r.Stdout != c.want || strings.Contains(r.Stderr, "Traceback") {
 			t.Errorf("%s: got %+v, want exit status %d and %q", what, r, c.exit, c.want)
 		}
 	}
+}
+
+func TestRedisExportFailsForExpiringFieldOrStaleReplica(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "python3")
+	for _, c := range []struct{ command, response, wantError string }{
+		{"HPTTL", "*1\r\n:5000\r\n", "some of its fields expire"},
+		{"INFO", "+master_link_status:down\r\n", "has lost its primary"},
+		{"HPTTL", "*1\r\n:-1\r\n", ""},
+		{"HPTTL", "-ERR unknown command 'HPTTL'\r\n", ""},
+	} {
+		responses := map[string]string{"TYPE": "+hash\r\n", "HGETALL": "*2\r\n+f\r\n+v\r\n", c.command: c.response}
+		r := fromRedis(t, startFakeRedis(t, responses, false))
+		succeeds := c.wantError == ""
+		if (r.Exit == harness.ExitOK) != succeeds || (r.Stdout != "") != succeeds || !strings.Contains(r.Stderr, c.wantError) {
+			t.Errorf("if %s returns %q: got %+v, want the error %q", c.command, c.response, r, c.wantError)
+		}
+	}
+}
+
+// startFakeRedis serves one connection to a database with the key k, and returns its address. responses has the response to
+// each command that reads k, and overrides the others.
+func startFakeRedis(t *testing.T, responses map[string]string, hangsUpAfterGet bool) string {
+	all := map[string]string{"SCAN": "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n", "PTTL": ":0\r\n", "INFO": "$0\r\n\r\n"}
+	maps.Copy(all, responses)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { listener.Close() })
+
+	go func() {
+		conn, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		defer conn.Close()
+		for words := bufio.NewScanner(conn); words.Scan(); {
+			io.WriteString(conn, all[words.Text()])
+			if words.Text() == "GET" && hangsUpAfterGet {
+				return
+			}
+		}
+	}()
+	return listener.Addr().String()
 }
