@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
 	"pipelinedht/cmd/dht/keys"
+	"pipelinedht/tests/harness"
 )
 
 func TestDurationFlagsAcceptPlainSeconds(t *testing.T) {
@@ -18,6 +20,17 @@ func TestDurationFlagsAcceptPlainSeconds(t *testing.T) {
 			if err := cmd.Flags().Set(flag, text); err != nil || cmd.Flags().Lookup(flag).Value.String() != want.String() {
 				t.Errorf("dht %s --%s %s: got %v, %v, want %v", command, flag, text, cmd.Flags().Lookup(flag).Value, err, want)
 			}
+		}
+	}
+}
+
+func TestUnixTimeIsRefusedAsTTL(t *testing.T) {
+	n := dht.At(harness.DeadAddress(t))
+	soon := fmt.Sprint(time.Now().Unix() + 3600)
+	for _, line := range []string{"put k v --ttl TIME", "add k --ttl TIME", "expire k TIME", "lock k --ttl TIME -- true", "atomic"} {
+		got := n.Run(t, `{"key":"k","value":"v","ttl":"`+soon+`"}`, strings.Fields(strings.Replace(line, "TIME", soon, 1))...)
+		if got.Status == cli.ExitOK || !strings.Contains(got.Stderr, "Unix time") {
+			t.Errorf("dht %s: got %+v, want an error about a Unix time", line, got)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/httpapi"
 )
 
 // ErrUsage marks usage errors that are detected after parsing, in the body of a command.
@@ -98,7 +99,7 @@ func invalidValue(e *pflag.InvalidValueError) error {
 	wanted := map[string]string{
 		"int": "a whole number", "int64": "a whole number", "uint64": "a whole number", "float64": "a number", "bool": "true or false", "duration": "a duration, such as 30s or 5m",
 	}[e.GetFlag().Value.Type()]
-	if wanted == "" { // our own flag types return readable errors
+	if wanted == "" || errors.Is(e, httpapi.ErrUnixTime) { // our own flag types return readable errors
 		return fmt.Errorf("%q: %.200s", Truncate(e.GetValue()), e.Unwrap())
 	}
 	return fmt.Errorf("%q: give %s", Truncate(e.GetValue()), wanted)

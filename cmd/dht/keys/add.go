@@ -28,7 +28,7 @@ func Add(p *cli.Program) *cobra.Command {
 		Aliases: []string{"incr"},
 		Short:   "Increment or decrement a counter",
 		Long: `Atomically add N, or 1, to the counter at KEY, and print the sum. A missing key counts as 0. If the sum would be below
---min or above --max, nothing changes, and the exit status is 4.
+--min or above --max, nothing changes, and the exit status is 4. A token needs the permissions to read and to write KEY.
 
 If a node fails, the command retries without adding N twice. Running the command again does add N again, unless both runs
 have the same --idempotency-key.`,

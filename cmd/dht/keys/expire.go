@@ -26,6 +26,9 @@ dht expire session/7 none               # no expiry`,
 		if rest[0] == "none" {
 			ttl, err = 0, nil
 		}
+		if errors.Is(err, httpapi.ErrUnixTime) {
+			return fmt.Errorf("%w: %s: %w", cli.ErrUsage, rest[0], err)
+		}
 		if err != nil {
 			return fmt.Errorf("%w: %q is not a TTL: give one such as 30s, 15m, 24h or 7d, up to 100 years, or none", cli.ErrUsage, cli.Truncate(rest[0]))
 		}

@@ -16,7 +16,7 @@ import (
 func TestGetEndsValueWithNewlineOnTerminal(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	for value, want := range map[string]string{"v": "v\n", "v\n": "v\n", "": "\n"} {
-		n.Run(t, value, "put", "k").Expect(t, "put", cli.ExitOK, "")
+		n.Run(t, "", "put", "k", value).Expect(t, "put", cli.ExitOK, "")
 		var shown bytes.Buffer
 		p := &cli.Program{Commands: dht, Stdout: &term.Writer{To: &shown}, Stderr: &shown, LookupEnv: clitest.FakeEnv([]string{"DHT_ADDR=" + n.Address})}
 		if status := p.Run(t.Context(), []string{"get", "k"}); status != cli.ExitOK || shown.String() != want {

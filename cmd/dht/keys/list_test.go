@@ -15,7 +15,7 @@ import (
 func TestListAndCountByPrefixAsTextAndJSON(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	for key, value := range map[string]string{"a/1": "one\n", "a/2": "", "b": "%"} {
-		n.Run(t, value, "put", key).Expect(t, "put", cli.ExitOK, "")
+		n.Run(t, "", "put", key, value).Expect(t, "put", cli.ExitOK, "")
 	}
 	n.Run(t, "", "get", "-r", "a/").Expect(t, "get -r", cli.ExitOK, "a/1\tone%0A\na/2\t\n")
 	n.Run(t, "", "get", "-r", "", "--encoded").Expect(t, "get -r of all", cli.ExitOK, "a/1\tone%0A\na/2\t\nb\t%25\n")
