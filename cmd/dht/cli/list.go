@@ -33,7 +33,7 @@ func (p *Program) List(ctx context.Context, c *client.Client, l Listing) error {
 
 	printed, err := p.PrintRecords(l, c.List(ctx, client.Listing{
 		Prefix: l.Prefix, Start: keys.Start, After: keys.After, Before: keys.Before, Reverse: keys.Reverse,
-		Values: l.Values, Limit: l.Limit,
+		Values: l.Values, KeysOnly: l.Format != OutputJSON, Limit: l.Limit,
 	}))
 	isEmpty := err == nil && printed == 0
 	if isEmpty && (keys.Start != "" || keys.After != "" || keys.Before != "") {
