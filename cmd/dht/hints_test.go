@@ -106,7 +106,7 @@ func TestAdviceIsSafeToFollow(t *testing.T) {
 		{"pexpire k 90000", "ms", "30s"},
 		{"getdel k", "--if-version", "dht del KEY\n"},
 		{"mget a b", "dht atomic", "dht get KEY KEY\n"},
-		{"snapshot", "--consistent", "FILE\n"},
+		{"snapshot", "dht backup FILE", "--consistent"},
 		{"config partitions 64", "stop the clients", "dht export"},
 		{"status --addr " + harness.DeadAddress(t), "dht serve --data-dir", "dht serve\n"},
 	} {

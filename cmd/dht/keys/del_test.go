@@ -66,7 +66,7 @@ func TestDelPrefixReportsPartialOutcome(t *testing.T) {
 				if c.listingBreaks {
 					w.Header().Set("Link", `</db?after=a2>; rel="next"`)
 				}
-				fmt.Fprintln(w, `{"key":"a1"}`+"\n"+`{"key":"a2"}`)
+				fmt.Fprint(w, "a1\r\na2\r\n")
 			}
 		}))
 		defer node.Close()

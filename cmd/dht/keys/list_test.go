@@ -46,6 +46,7 @@ func TestListAndCountByPrefixAsTextAndJSON(t *testing.T) {
 
 func TestLimitIsSentToTheNode(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/x-ndjson")
 		fmt.Fprintf(w, `{"key":"limit=%s"}`+"\n", r.URL.Query().Get("limit"))
 	}))
 	defer node.Close()
