@@ -227,8 +227,8 @@ test("hits are counted, refunded and reset, and a late refund leaves no key", as
 	await limits.increment(id)
 	await limits.decrement(id)
 	assert.equal((await limits.get(id)).totalHits, 1)
-	assert.equal(await hoursLeft(`limits/${hash}`), 1)
-	assert.equal((await table.get(`limits/${hash}`)).text, "1")
+	assert.equal(await hoursLeft(`limits/3600000ms/${hash}`), 1)
+	assert.equal((await table.get(`limits/3600000ms/${hash}`)).text, "1")
 
 	await limits.resetKey(id)
 	await limits.decrement(id)
@@ -238,10 +238,25 @@ test("hits are counted, refunded and reset, and a late refund leaves no key", as
 test("a later hit reports what is left of its window", async () => {
 	const limits = new LimitStore(table, { prefix: "limits/daily/" })
 	limits.init({ windowMs: 24 * 3_600_000 })
-	await table.put(`limits/daily/${hash}`, "1", { ttl: 3600 })
+	await table.put(`limits/daily/86400000ms/${hash}`, "1", { ttl: 3600 })
 
 	const { resetTime } = await limits.increment(id)
 	assert.equal(Math.round((resetTime - Date.now()) / 3_600_000), 1)
+})
+
+test("limiters with different windows count apart", async () => {
+	const [search, login] = [1000, 900_000].map(windowMs => {
+		const store = new LimitStore(table, { prefix: "limits/both/" })
+		store.init({ windowMs })
+		return store
+	})
+
+	await search.increment(id)
+	const { totalHits, resetTime } = await login.increment(id)
+
+	assert.deepEqual([totalHits, Math.round((resetTime - Date.now()) / 60_000)], [1, 15])
+	assert.notEqual(search.prefix, login.prefix)
+	assert.throws(() => search.init({ windowMs: 900_000 }), /a LimitStore each/)
 })
 
 test("wrong arguments are refused at once", () => {
