@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/tests/harness"
@@ -35,7 +36,7 @@ const (
 	unchanged   = "41"
 	checkFailed = `CheckFailed 1 \w+ \d{16}` // its line, key and version
 
-	// A batch has its errors as results, in quotes.
+	// A batch has failed conditions as results, in quotes. Go's Batch has all errors of operations as results.
 	anyConflict = `"?ConditionFailed"?|` + checkFailed
 	anyRefusal  = `TypeError|ValueError|"?TableError"?`
 )
@@ -65,6 +66,8 @@ var argumentRules = []behaviour{
 	{name: "keep", expires: true, call: "put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v expires"},
 	{name: "keep without an expiry", call: "put", args: args{"value": "v", "ttl": "keep"}, result: anyVersion, stored: "v"},
 	{name: "a word is no ttl", languages: scriptLanguages, call: "put", args: args{"value": "v", "ttl": "soon"}, result: "TypeError", stored: unchanged},
+	{name: "a Unix time is no ttl", call: "put", args: args{"value": "v", "ttl": time.Now().Unix() + 60}, result: anyRefusal, stored: unchanged},
+	{name: "a Unix time is no ttl", call: "add", args: args{"by": 1, "ttl": time.Now().Unix() + 60}, result: anyRefusal, stored: unchanged},
 	{name: "true is no ttl", languages: scriptLanguages, call: "put", args: args{"value": "v", "ttl": true}, result: "TypeError", stored: unchanged},
 	{name: "0 is not for ever", languages: scriptLanguages, call: "put", args: args{"value": "v", "ttl": 0}, result: anyRefusal, stored: unchanged},
 
@@ -94,7 +97,7 @@ var behaviours = []behaviour{
 	{name: "none", expires: true, call: "renew", args: args{"ttl": "none"}, result: "null", stored: "41"},
 	{name: "a word is no ttl", languages: scriptLanguages, call: "lock", args: args{"ttl": "soon"}, result: "TypeError", stored: unchanged},
 	{name: "0 is not for ever", call: "lock", args: args{"ttl": 0}, result: "TableError", stored: unchanged},
-	{name: "the past is not for ever", call: "batch put", args: args{"value": "v", "ttl": -0.5}, result: `"TableError"`, stored: unchanged},
+	{name: "the past is not for ever", call: "batch put", args: args{"value": "v", "ttl": -0.5}, result: `"?TableError"?`, stored: unchanged},
 	{name: "0 is not for ever", languages: scriptLanguages, call: "atomic put", args: args{"value": "v", "ttl": 0},
 		result: "TableError", advice: "ttl: it must be positive; for no expiry, leave it out", stored: unchanged},
 	{name: "a word is no wait", languages: scriptLanguages, call: "lock", args: args{"wait": "long"}, result: "TypeError", stored: unchanged},

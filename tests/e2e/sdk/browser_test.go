@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"slices"
@@ -233,4 +234,30 @@ func TestBrowserWatchRetriesAfterQuorumLoss(t *testing.T) {
 	nodes[1].Restart()
 	nodes[2].Restart()
 	front.await(t, `"value":"red"`)
+}
+
+// If a reused connection breaks before any response, a browser sends the request again by itself.
+func TestBrowserResendingWriteDoesNotUndoLaterWrite(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	var front balancer
+	front.node.Store(n)
+	var breaksNext atomic.Bool
+	address := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet && strings.HasPrefix(r.URL.Path, "/db") && breaksNext.Swap(false) {
+			front.ServeHTTP(httptest.NewRecorder(), r)
+			_ = n.Put("k", "later") // a failure shows in the key's value
+			panic(http.ErrAbortHandler)
+		}
+		front.ServeHTTP(w, r)
+	}))
+	d, dst := front.openDriver(t, address.URL), target{Nodes: []string{}}
+
+	for call, with := range map[string]args{"put": {"key": "k", "value": "earlier"}, "delete": {"key": "k"}} {
+		breaksNext.Store(true)
+		_, end := d.do(t, dst, call, with)
+		if got, _, err := n.Get("k"); end != "" || got != "later" {
+			t.Errorf("%s has ended with %q, and left %q, %v, want no error and the later write", call, end, got, err)
+		}
+	}
 }

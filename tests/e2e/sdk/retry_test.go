@@ -161,8 +161,8 @@ func TestSDKRetriesUnfinishedBatchOperations(t *testing.T) {
 			`200 {"status":200,"etag":"8"}`+"\n")
 		all := []args{operation("put", "a"), operation("put", "b"), operation("put", "c"), operation("put", "d"), operation("delete", "e"),
 			operation("put", "f"), operation("get", "g"), operation("put", "a"), operation("put", "c")}
-		d.expect(t, target{Nodes: nodes.nodes}, "batch", args{"operations": all},
-			`[5,6,"Unknown","ConditionFailed",false,"Unknown",{"key":"g","value":"v","version":7,"ttl":null},8,"TableError"]`)
+		d.expect(t, target{Nodes: nodes.nodes}, "failed-batch", args{"operations": all},
+			`[5,6,"Unknown","ConditionFailed",false,"Unknown",{"key":"g","value":"v","version":7,"ttl":null},8,"TableError"]Unknown`)
 		// The second write of a must not overtake the first, which might need a retry. The first write of c may still
 		// take effect, so the second is never sent.
 		if n := len(nodes.received); n != 4 {
@@ -189,14 +189,14 @@ func TestSDKRetriesBatchOperationDependingOnErrorCode(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
 		all := args{"operations": []args{{"op": "put", "key": "a"}}}
-		for code, want := range map[string]string{"unsupported": `["TableError"]`, "unavailable": "[5]", "brand_new": "[5]"} {
+		for code, want := range map[string]string{"unsupported": "TableError", "unavailable": "[5]", "brand_new": "[5]"} {
 			nodes := newFakeCluster(t, `200 {"status":503,"code":"`+code+`"}`+"\n", `200 {"status":200,"etag":"5"}`+"\n")
 			d.expect(t, target{Nodes: nodes.nodes}, "batch", all, want)
 		}
 	})
 }
 
-// Once part of a batch has taken effect, the client must return per-operation results. Raising a TableError would
+// Once part of a batch has taken effect, the client must raise Unknown with each operation's result. A TableError would
 // wrongly imply that nothing was written.
 func TestSDKReportsEachOperationWhenBatchFailsMidway(t *testing.T) {
 	t.Parallel()
@@ -210,7 +210,7 @@ func TestSDKReportsEachOperationWhenBatchFailsMidway(t *testing.T) {
 			"200 Bad Gateway\n|401": `[5,"Unknown","TableError","TableError"]`,
 		} {
 			nodes := newFakeCluster(t, strings.Split(written+"|"+then, "|")...)
-			d.expect(t, target{Nodes: nodes.nodes}, "batch", all, want)
+			d.expect(t, target{Nodes: nodes.nodes}, "failed-batch", all, want+"Unknown")
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 )
 
 // TestSDKWatchResumesAndAppliesResets breaks the watch twice, and deletes keys meanwhile.
@@ -104,5 +105,20 @@ func TestSDKWaitDetectsChangeWithoutETag(t *testing.T) {
 		nodes := newFakeCluster(t, "298 old", "298 new")
 		seen := args{"key": "k", "value": "old", "version": 0, "ttl": nil}
 		d.expect(t, target{Nodes: nodes.nodes}, "wait", args{"key": "k", "seen": seen, "timeout": 5}, `{"key":"k","value":"new","version":0,"ttl":null}`)
+	})
+}
+
+// The Go client has no timeout that a test could shorten, so its test runs in simulated time.
+func TestSDKWatchOutlastsOutageLongerThanItsTimeout(t *testing.T) {
+	t.Parallel()
+	const timeout = time.Second
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, `200 {"event":"synced","id":"X-1"}`+"\n", "BREAK")
+		watch := d.start(t, target{Nodes: nodes.nodes, Timeout: timeout.Seconds()}, "follow", args{"prefix": ""})
+		watch.await(t, "{}")
+
+		time.Sleep(3 * timeout)
+		nodes.setScript(`200 {"event":"put","partition":1,"key":"k","value":"v","etag":"7"}` + "\nHANG")
+		watch.await(t, `{"k":"v"}`)
 	})
 }

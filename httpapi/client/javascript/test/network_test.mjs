@@ -10,6 +10,7 @@ import tls from "node:tls"
 
 import { Balancer } from "../balancer.js"
 import { Nodes } from "../nodes.js"
+import { Token } from "../token.js"
 import { connectTLS, optionsForTLS } from "../tlsfiles.js"
 import { now, sleep } from "../waiting.js"
 
@@ -47,7 +48,7 @@ function nodesWith({ timeout = 60, token = "" }, respond) {
 		const reply = await Promise.race([aborted, path.startsWith("/db") ? respond(++attempts) : undefined])
 		return { status: 200, headers, read: () => Promise.race([aborted, reply?.read?.()]) }
 	}
-	return new Nodes(Object.assign(new Balancer(["a"], transport), { hasConnected: true }), token, timeout)
+	return new Nodes(Object.assign(new Balancer(["a"], transport), { hasConnected: true }), new Token(token), timeout)
 }
 
 test("delays a second attempt by the time of the upload, from a quarter to half of the timeout", async t => {

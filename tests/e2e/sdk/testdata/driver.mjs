@@ -55,8 +55,12 @@ async function* run(table, id, call, args, tell) {
 		yield await table.wait(key, record, { signal, ...options })
 	} else if (call === "keys" || call === "records") yield await all(table[call](prefix, options))
 	else if (call === "count") yield await table.count(prefix)
-	else if (call === "batch") yield (await table.batch(operations, { ttl, ...options })).map(shown)
-	else if (call === "atomic") yield (await table.atomic(operations, options)).map(shown)
+	else if (call === "batch") yield (await table.batch(operations, { ...(ttl && { ttl }), ...options })).map(shown)
+	else if (call === "failed-batch") {
+		const error = await table.batch(operations).catch(thrown => thrown)
+		yield error.results.map(shown)
+		throw error
+	} else if (call === "atomic") yield (await table.atomic(operations, options)).map(shown)
 	else if (call === "window") yield (await table.increment(key, by, { ttl })).ttl
 	else if (call === "count-up") for (let i = 0; i < by; i++) yield await table.add(key)
 	else if (call === "merged") yield table.constructor.merged

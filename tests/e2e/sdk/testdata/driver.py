@@ -116,6 +116,12 @@ def run(table, id, call, args):
     elif call in ("batch", "atomic"):
         operations = [operation(**one) for one in args.pop("operations")]
         yield [shown(one) for one in getattr(table, call)(operations, **args)]
+    elif call == "failed-batch":
+        try:
+            table.batch([operation(**one) for one in args["operations"]])
+        except dht.TableError as error:
+            yield [shown(one) for one in error.results]
+            raise
     elif call == "window":
         yield table.increment(**args).ttl
     elif call == "count-up":
