@@ -100,8 +100,23 @@ func (r reader) JournalBlocks(s Slot, after partition.Seq, f func(last partition
 func (b *Batch) PutJournalBlock(s Slot, block []byte) {
 	j, ok := decodeJournalBlock(block)
 	if ok && b.stage(s) != nil {
+		b.deleteShorterVersions(s, &j)
 		b.putJournalBlock(s, j.last.Seq, block)
 	}
+}
+
+// deleteShorterVersions deletes the stored blocks that j extends. Each transfer brings the sender's last block again, a
+// little longer. A replica that needs many transfers would fill its journal with those, and lose its oldest blocks.
+func (b *Batch) deleteShorterVersions(s Slot, j *journalBlock) {
+	_ = b.store.JournalBlocks(s, j.after.Seq, func(last partition.Seq, encoded []byte) bool { // an unreadable block stays
+		if last >= j.last.Seq {
+			return false
+		}
+		if stored, ok := decodeJournalBlock(encoded); ok && stored.after == j.after && stored.last.Term == j.last.Term {
+			b.deleteSized(appendJournalKey(nil, s, last), len(encoded))
+		}
+		return true
+	})
 }
 
 func (b *Batch) putJournalBlock(s Slot, last partition.Seq, block []byte) {

@@ -174,6 +174,33 @@ func TestTrimmingLogKeepsOverlappingJournalBlockCopiedFromPeer(t *testing.T) {
 	})
 }
 
+// A slow replica needs one delta after another, and each brings a longer version of the sender's last block.
+func TestRepeatedTransfersDoNotEvictOldestJournalBlock(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		receiver, sender := newJournaled(t, s, 0), newJournaled(t, s, 1)
+		write := func(term partition.Term, keys ...string) {
+			receiver.write(term, keys...)
+			sender.write(term, keys...)
+			sender.trim(0)
+		}
+		write(1, "a", "b")
+		receiver.trim(0)
+
+		for i := range 100 {
+			write(2, longKey(i%10))
+			commit(t, s, func(b *storage.Batch) {
+				b.Trim(receiver.slot, partition.Seq(len(receiver.history)))
+				b.PutJournalBlock(receiver.slot, sender.blocks()[1])
+			})
+		}
+
+		if err := s.BoundJournal(receiver.slot); err != nil {
+			t.Fatal(err)
+		}
+		receiver.expectKnown(entryID(1, 1))
+	})
+}
+
 func TestOneBatchJournalsSeveralReplicas(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		replicas := []*journaled{newJournaled(t, s, 0), newJournaled(t, s, 1)}
