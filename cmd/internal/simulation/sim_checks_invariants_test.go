@@ -26,6 +26,7 @@ type invariants struct {
 	mu              sync.Mutex
 	acknowledged    map[string]int // highest acknowledged value of each counter
 	latest          *partition.Map
+	maps            mapHistory
 	lone            []loneReplica
 	copies          copyCheck
 	mayNeedSnapshot map[partition.ID]bool              // partitions that may legitimately need a snapshot
@@ -37,7 +38,10 @@ type loneReplica struct {
 	at       time.Duration
 	stays    string
 	dropped  []string
+	peers    int
 	learners []string // nodes that were already out of sync
+	// replacesPrimary is true if a follower took over. awaitsSecond is true if it may acknowledge no write alone.
+	replacesPrimary, awaitsSecond bool
 }
 
 func rowOf(m *partition.Map, key string) partition.Row {
@@ -51,6 +55,8 @@ func startInvariants(w *world, load *workload, m *machines, tl *timeline) *invar
 		acknowledged: make(map[string]int), mayNeedSnapshot: make(map[partition.ID]bool),
 	}
 	v.latest = load.runningMembers()[0].Ring()
+	v.copies.isScratch = load.c.isScratch
+	v.maps = mapHistory{{Map: v.latest}}
 	for _, name := range w.names() {
 		load.spawn(func() {
 			for load.sleep(workInterval) {
@@ -93,12 +99,16 @@ func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
 		v.changed(v.latest, m)
 	}
 	v.latest = m
+	v.maps = append(v.maps, datedMap{m, v.timeline.now()})
 	v.checkStoredLocked(v.acknowledged)
 	return false
 }
 
 func (v *invariants) noteLoneLocked(before, after partition.Row) {
-	lone := loneReplica{at: v.timeline.now()}
+	lone := loneReplica{
+		at: v.timeline.now(), peers: len(v.latest.Peers),
+		replacesPrimary: after.Primary != before.Primary, awaitsSecond: after.MinInSync > 1,
+	}
 	for _, peer := range v.latest.Peers {
 		switch {
 		case peer.ID == after.Primary:
@@ -203,11 +213,20 @@ func checkStore(n *Node, m *partition.Map, sums map[string]int) error {
 // checkMinority checks that no node became the only in-sync replica by dropping healthy replicas. There is one
 // exception: if the third replica is down and the remaining two cannot reach each other, either may drop the other. See
 // failure_domains.go in package replica.
+//
+// A healthy primary also takes itself for isolated if its follower is down, or Raft has no quorum. It then steps down, and
+// the follower may take over once the nodes return, provided that writes wait for a second replica.
 func (v *invariants) checkMinority() error {
 	for _, lone := range v.lone {
 		recently := span{lone.at - bypassedWithin, lone.at}
 		stopsLearner := func(i *incident) bool { return i.isOutage() && slices.ContainsFunc(lone.learners, i.hits) }
 		isTie := len(lone.dropped) == 1 && len(v.timeline.during(recently, stopsLearner)) > 0
+
+		out := v.timeline.nodesOut(recently)
+		mayHaveSteppedDown := slices.Contains(out, lone.stays) || 2*len(out) >= lone.peers
+		if isTie && mayHaveSteppedDown && lone.replacesPrimary && lone.awaitsSecond {
+			continue
+		}
 
 		for _, name := range lone.dropped {
 			explains := func(i *incident) bool {

@@ -13,6 +13,7 @@ import (
 type worldRun struct {
 	world *world
 	*observer
+	maps mapHistory
 
 	catchUpChecked int // number of replicas that the catch-up check examined
 }
@@ -24,7 +25,7 @@ var everyCheck = []struct {
 	check func(worldRun) error
 }{
 	{"progress", func(r worldRun) error { return r.checkWaits(r.calls) }},
-	{"readiness", func(r worldRun) error { return r.checkWaits(r.unready) }},
+	{"readiness", worldRun.checkReadiness},
 	{"speed", worldRun.checkSpeed},
 	{"exits", worldRun.checkExits},
 	{"health", worldRun.checkHealth},
@@ -53,15 +54,17 @@ func (r worldRun) recoveryTimeout(s span) time.Duration {
 	return bypassedWithin + stepsToRecover*(slowest+r.world.roundTrip())
 }
 
-// isTolerable reports whether the other nodes must keep serving during an outage. They must if the outage affects only
-// one node, and the cluster has had time to recover from outages of other nodes.
-func (r worldRun) isTolerable(outage *incident) bool {
-	if outage.staysUp && r.world.mayNeedEveryReplica() {
+// isTolerable reports whether the other nodes must keep serving partition p during an outage. They must if the outage
+// affects only one node, p has another place for its data, and the cluster has had time to recover from outages of other
+// nodes.
+func (r worldRun) isTolerable(outage *incident, p int) bool {
+	if r.maps.dependsOn(p, outage, isOnlyReplica) || (outage.staysUp && r.maps.dependsOn(p, outage, isOnlyOneInSecondZone)) {
 		return false
 	}
 
-	// Until a cluster has three voters, and the new nodes have their replicas, it needs every one of its first nodes.
-	if len(r.timeline.during(outage.span, func(i *incident) bool { return i.what == whatGrowing })) > 0 {
+	// Until a cluster has three voters, and the new nodes have their replicas, it needs every one of its members.
+	isGrowing := len(r.timeline.during(outage.span, func(i *incident) bool { return i.what == whatGrowing })) > 0
+	if isGrowing && r.maps.dependsOn(p, outage, isPeer) {
 		return false
 	}
 
@@ -80,7 +83,7 @@ func (r worldRun) checkWaits(waits []wait) error {
 		for _, outage := range r.timeline.during(w.span, (*incident).isOutage) {
 			longest = max(longest, outage.from-since)
 			since = max(since, outage.from)
-			if outage.hits(w.via) || !r.isTolerable(outage) {
+			if outage.hits(w.via) || !r.isTolerable(outage, w.partition) {
 				since = max(since, outage.to)
 			}
 		}
@@ -94,6 +97,18 @@ func (r worldRun) checkWaits(waits []wait) error {
 	return nil
 }
 
+// checkReadiness is checkWaits for /readyz. It skips a node that catches up through tiny chunks onto its own slow disk.
+// Each chunk takes an fsync, so 64 bytes in 700 ms can be less than clients write, which the product's chunks never are.
+func (r worldRun) checkReadiness() error {
+	const tinyChunkBytes = 1 << 10
+
+	return r.checkWaits(slices.DeleteFunc(slices.Clone(r.unready), func(w wait) bool {
+		hasTinyChunks := r.world.chunkBytes > 0 && r.world.chunkBytes <= tinyChunkBytes
+		slowsOwnDisk := func(i *incident) bool { return i.effect == slowsDisk && i.hits(w.via) }
+		return hasTinyChunks && strings.Contains(w.err.Error(), "catching up") && len(r.timeline.during(w.span, slowsOwnDisk)) > 0
+	}))
+}
+
 // checkSpeed checks that writes soon bypass a disk that is much slower than the other disks and the network.
 func (r worldRun) checkSpeed() error {
 	const window, minCalls = 20 * time.Second, 20
@@ -102,8 +117,9 @@ func (r worldRun) checkSpeed() error {
 		if !r.shouldBeBypassed(slow) {
 			continue
 		}
+		canBypass := func(p int) bool { return !r.maps.dependsOn(p, slow, isOnlyOneInSecondZone) }
 		for from := slow.from + 2*bypassedWithin; from+window <= slow.to; from += window {
-			took, count := r.putTime(span{from, from + window}, 0.75)
+			took, count := r.putTime(span{from, from + window}, 0.75, canBypass)
 			disruptions := r.timeline.during(span{from - suspicionDuration - r.recoveryTimeout(slow.span), from + window}, (*incident).isDisruption)
 			if count >= minCalls && len(disruptions) == 0 && took >= slow.delay {
 				return fmt.Errorf("from %v a quarter of the PUTs took %v or more, as if they waited for %s", span{from, from + window}, took, slow.nodes)
@@ -119,7 +135,7 @@ func (r worldRun) shouldBeBypassed(slow *incident) bool {
 	for _, other := range r.timeline.during(slow.span, func(i *incident) bool { return i.effect == slowsDisk && i != slow }) {
 		next = max(next, other.delay)
 	}
-	return slow.effect == slowsDisk && r.world.replicas != 2 && !r.world.mayNeedEveryReplica() && slow.delay >= max(100*time.Millisecond, 6*next)
+	return slow.effect == slowsDisk && hasSpareReplica(r.world) && slow.delay >= max(100*time.Millisecond, 6*next)
 }
 
 // checkExits checks that a node with a hung disk exits if its peers' disks work, and stays up if most disks hang.

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,7 +16,8 @@ import (
 	"pipelinedht/partition/lincheck"
 )
 
-// churn makes nodes join and leave, up to three at once.
+// churn makes nodes join and leave, up to three at once. It is a careless operator: it leaves clients on nodes that have
+// left, wipes nodes, and lists such departed nodes among the targets of a join.
 type churn struct {
 	c     *cluster
 	w     *workload
@@ -26,18 +28,23 @@ type churn struct {
 	mu                      sync.Mutex
 	joins, leaves, kills    int
 	rejoins, cutOff, copies int
-	pauses                  int
+	pauses, wipes           int
 	rejected                []error
 	consecutiveRejections   int
-	own                     map[string]string // keys and values written to standalone nodes before they joined
-	expiring                []string          // keys written with joinerTTL before a join
+	own                     map[string]string  // keys and values written to standalone nodes before they joined
+	expiring                []string           // keys written with joinerTTL before a join
+	lost                    []partition.NodeID // the members that loseMember has killed for good
+}
+
+func newChurn(f *faults) *churn {
+	return &churn{c: f.c, w: f.workload, f: f, names: f.world.names(), own: make(map[string]string)}
 }
 
 func (h *churn) String() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return fmt.Sprintf("%d joins, %d leaves, %d lost, %d restarted empty, %d of them cut off, %d copied, %d paused, %d refused",
-		h.joins, h.leaves, h.kills, h.rejoins, h.cutOff, h.copies, h.pauses, len(h.rejected))
+	return fmt.Sprintf("%d joins, %d leaves, %d lost, %d restarted empty, %d of them cut off, %d wiped, %d copied, %d paused, %d refused",
+		h.joins, h.leaves, h.kills, h.rejoins, h.cutOff, h.wipes, h.copies, h.pauses, len(h.rejected))
 }
 
 const (
@@ -48,6 +55,7 @@ const (
 
 // run starts a round of joins and leaves at random intervals, for about the given duration.
 func (h *churn) run(length time.Duration) {
+	h.w.use(h.usable())
 	if h.f.world.founders < minMembers {
 		h.w.spawn(h.recordGrowth)
 	}
@@ -85,11 +93,11 @@ func (h *churn) recordGrowth() {
 	}
 }
 
-// turn runs up to three concurrent joins and leaves. Sometimes it then kills an in-memory node, or starts a clone of a
+// turn runs up to three concurrent joins and leaves. Sometimes it then kills an in-memory node, or wipes or clones a
 // node with a disk.
 func (h *churn) turn() {
 	members := h.c.members(h.w.main)
-	using := slices.Clone(members)
+	using := h.usable()
 	staying := slices.DeleteFunc(slices.Clone(members), func(name string) bool {
 		n := h.c.node(name)
 		return n == nil || n.State().Get().Leave != nil // a kill has interrupted the last leave
@@ -110,27 +118,45 @@ func (h *churn) turn() {
 		}
 	}
 
+	departed := slices.DeleteFunc(h.departed(), func(name string) bool { return slices.Contains(joining, name) })
 	for _, name := range joining {
-		// Join only through nodes that are staying. If the target left, the joiner would later merge the target's stale
-		// replicas and resurrect deleted keys.
 		using = append(using, name)
 		n, targets, keys := h.c.node(name), shuffled(h.r, staying), []string{h.w.key(h.r), h.w.key(h.r)}
+		if slices.Contains(h.f.machines.names, name) { // a scratch node joins the first target that responds
+			targets = slices.Concat(departed, targets)
+		}
 		wg.Go(func() { h.record(n, h.join(n, targets, keys)) })
 	}
 
 	h.w.use(using)
 	wg.Wait()
-	// Stop using nodes whose join was rejected. Writes to them have an unknown outcome in the history, and hundreds of
-	// such writes overwhelm the linearizability checker.
-	h.w.use(h.c.members(h.w.main))
+	h.w.use(h.usable())
 
 	switch h.r.IntN(6) {
 	case 0, 1:
 		h.loseMember()
 	case 2:
 		h.copyMember()
+	case 3:
+		h.wipeMember()
 	}
-	h.w.use(h.c.members(h.w.main))
+	h.w.use(h.usable())
+}
+
+// usable returns the members, and the departed nodes, which must reject their clients. It omits the nodes that may serve
+// alone. Writes to those have an unknown outcome in the history, and hundreds of such writes overwhelm the linearizability
+// checker.
+func (h *churn) usable() []string {
+	members := h.c.members(h.w.main)
+	for _, name := range members {
+		h.w.admitted.Store(name, true)
+	}
+	return append(members, h.departed()...)
+}
+
+// departed returns the running nodes that have left the cluster, except for scratch nodes.
+func (h *churn) departed() []string {
+	return slices.DeleteFunc(slices.Clone(h.names), func(name string) bool { return !h.w.isOutside(name) || !h.w.isBound(name) })
 }
 
 // record counts the result of n's join or leave. The result is ignored if n has stopped.
@@ -154,7 +180,7 @@ func (h *churn) record(n *Node, err error) {
 }
 
 // join makes n join through the first member that responds. First it writes two new keys to n, and modifies two
-// workload registers on n, so that the join has data to merge.
+// workload registers on n, so that the join has data to merge. A departed node rejects those writes.
 func (h *churn) join(n *Node, members, registers []string) error {
 	defer h.f.timeline.begin(incident{what: "joins", nodes: []string{n.Name()}, effect: moves})()
 	h.mu.Lock()
@@ -166,9 +192,18 @@ func (h *churn) join(n *Node, members, registers []string) error {
 	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Write, Key: registers[0], Value: own})
 	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Remove, Key: registers[1]})
 	_, err := h.c.tryJoinOf(n, members...)
+	if isNew := !h.w.isBound(n.Name()); isNew && err != nil && strings.Contains(err.Error(), "--lose-data") {
+		ctx, cancel := timeout(joinTimeout)
+		defer cancel()
+		_, err = n.JoinLosingData(ctx, contactsOf(members))
+	}
 	if err != nil {
 		return err
 	}
+	if id := n.Membership().Record.Cluster; id != h.w.main {
+		return fmt.Errorf("its join through %v has ended in cluster %v, want %v", members, id, h.w.main)
+	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.joins++
@@ -209,38 +244,71 @@ func (h *churn) leave(n *Node) error {
 	return err
 }
 
-// loseMember kills an in-memory member, which loses its data, and later joins a new node with the same name. It first
-// waits for full replication, so that no partition loses its last replica.
+// loseMember kills an in-memory member, which loses its data, and later joins a new node with the same name.
 //
 // Every second time, the node is only restarted and must rejoin by itself. In that case other faults stay suspended,
 // because a node that no peer reaches may bootstrap its own cluster.
 func (h *churn) loseMember() {
 	over := sync.OnceFunc(h.f.pause())
-	defer over()           // resume the faults even if the test fails
-	h.c.awaitDone(h.names) // a crash may have interrupted a join or leave
-	members := h.c.members(h.w.main)
-	i := slices.IndexFunc(members, func(name string) bool { return !slices.Contains(h.f.machines.names, name) })
-	if i < 0 || len(members) <= minMembers {
+	defer over() // resume the faults even if the test fails
+	victim, others := h.awaitExpendable(func(name string) bool { return !slices.Contains(h.f.machines.names, name) })
+	if victim == "" {
 		return
 	}
-	victim := members[i]
-	if len(h.c.node(victim).Ring().Peers) > len(members) {
-		return // a lost node is not replaced yet
-	}
-	h.c.awaitOneMap(members)
-	h.c.awaitVoters(members)
+
 	defer h.f.timeline.outage("lost", victim)()
 	if h.rejoins <= h.kills {
 		h.restartEmpty(victim)
 		return
 	}
-	h.c.net.kill(victim + ":1")
-	h.c.crash(victim)
+	h.lost = append(h.lost, h.c.node(victim).Membership().Record.Node)
+	h.c.kill(victim)
 	h.kills++
 	over()
 	time.Sleep(time.Duration(h.r.IntN(30)) * time.Second)
 	n := h.c.open(victim)
-	h.record(n, h.join(n, shuffled(h.r, slices.Delete(members, i, i+1)), []string{h.w.key(h.r), h.w.key(h.r)}))
+	h.record(n, h.join(n, shuffled(h.r, others), []string{h.w.key(h.r), h.w.key(h.r)}))
+}
+
+// awaitExpendable waits for full replication, and returns a suitable member whose data the others also have, or "" if there
+// is none. Faults must be suspended.
+func (h *churn) awaitExpendable(isSuitable func(name string) bool) (victim string, others []string) {
+	h.c.awaitDone(h.names) // a crash may have interrupted a join or leave
+	members := h.c.members(h.w.main)
+	candidates := shuffled(h.r, members)
+	i := slices.IndexFunc(candidates, isSuitable)
+	if i < 0 || len(members) <= minMembers || h.f.world.replicas == 1 {
+		return "", nil
+	}
+	victim = candidates[i]
+	h.c.awaitReady(h.c.node(victim))
+	if len(h.c.node(victim).Ring().Peers) > len(members) {
+		return "", nil // a lost node is not replaced yet
+	}
+
+	h.c.awaitOneMap(members)
+	h.c.awaitVoters(members)
+	return victim, slices.Delete(candidates, i, i+1)
+}
+
+// wipeMember empties a member's disk, and starts the node with --join while it reaches no peer.
+func (h *churn) wipeMember() {
+	defer h.f.pause()()
+	victim, others := h.awaitExpendable(func(name string) bool { return slices.Contains(h.f.machines.names, name) })
+	if victim == "" {
+		return
+	}
+
+	m := h.f.machines
+	m.reserve([]string{victim})
+	defer m.release(victim)
+	defer h.f.timeline.outage("wiped", victim)()
+	h.wipes++
+	m.crash([]string{victim}, m.hangUp)
+	m.emptyDisk(victim)
+	if err := h.w.openEmptyAndCutOff(victim, others, m.open); err != nil {
+		h.c.t.Error(err)
+	}
 }
 
 // restartEmpty restarts a member that has no disk, half of the time cut off from the others.
@@ -305,8 +373,8 @@ func (h *churn) pauseMember() bool {
 	return true
 }
 
-// joinReplacements joins the nodes that the map lists, but that are outside the cluster: the replacements of lost nodes,
-// and nodes that were added after their join had failed.
+// joinReplacements joins the replacements of lost nodes that the map still lists. Any other peer that is outside the cluster
+// was added after its join had failed, and the cluster must remove it by itself.
 func (h *churn) joinReplacements() {
 	h.c.awaitDone(h.names)
 	members := h.c.members(h.w.main)
@@ -318,8 +386,17 @@ func (h *churn) joinReplacements() {
 		return nil
 	})
 	time.Sleep(time.Second) // a new leader may still commit the entry of a join that has timed out
+	h.c.eventually(2*time.Minute, "rid of failed joiners", func() error {
+		for _, p := range h.c.node(members[0]).Ring().Peers {
+			if h.w.isOutside(p.Name) && !slices.Contains(h.lost, p.ID) {
+				return fmt.Errorf("the map still lists %+v", p)
+			}
+		}
+		return nil
+	})
+
 	for _, p := range h.c.node(members[0]).Ring().Peers {
-		if !slices.Contains(members, p.Name) {
+		if h.w.isOutside(p.Name) {
 			h.c.join(p.Name, members...)
 		}
 	}

@@ -64,6 +64,7 @@ type cluster struct {
 	// drift is how much faster or slower a node's clock may run: 0.05 is 5 %.
 	drift           float64
 	monotonicClocks sync.Map // the *driftingClock of each node's latest start, by name
+	scratch         sync.Map // by node name; see isScratch
 	// maxClockOffset is how far the wall clocks of two machines may differ.
 	maxClockOffset time.Duration
 	clockOffsets   map[string]time.Duration // the error of each machine's wall clock; guarded by mu
@@ -246,7 +247,14 @@ func (c *cluster) tryOpen(name string, options ...func(*Config)) (*Node, error) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nodes[name] = n
+	c.scratch.Store(name, cfg.DataDir == "" && len(cfg.Join) == 0)
 	return n, nil
+}
+
+// isScratch reports whether the node was last started as a scratch node: in memory, and without --join.
+func (c *cluster) isScratch(name string) bool {
+	is, _ := c.scratch.Load(name)
+	return is == true
 }
 
 // at returns an option that makes a node listen on address instead of NAME:1.
@@ -328,13 +336,18 @@ func (c *cluster) tryJoin(name string, others ...string) (admin.JoinReport, erro
 }
 
 func (c *cluster) tryJoinOf(n *Node, others ...string) (admin.JoinReport, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	ctx, cancel := timeout(joinTimeout)
 	defer cancel()
-	var contacts []admin.Contact
-	for _, o := range others {
-		contacts = append(contacts, admin.Contact{Name: o, Address: o + ":1"})
+	return n.Join(ctx, contactsOf(others))
+}
+
+const joinTimeout = 5 * time.Minute
+
+func contactsOf(names []string) (contacts []admin.Contact) {
+	for _, name := range names {
+		contacts = append(contacts, admin.Contact{Name: name, Address: name + ":1"})
 	}
-	return n.Join(ctx, contacts)
+	return contacts
 }
 
 func (c *cluster) leave(name string) {
@@ -527,6 +540,15 @@ func withJoin(addresses ...string) func(*Config) {
 	}
 }
 
+// joining is withJoin for the addresses of the named nodes.
+func joining(names ...string) func(*Config) {
+	return func(cfg *Config) {
+		for _, name := range names {
+			withJoin(name + ":1")(cfg)
+		}
+	}
+}
+
 // status returns the cluster status as reported by the named node.
 func (c *cluster) status(name string) *status.Status {
 	c.t.Helper()
@@ -591,8 +613,6 @@ func (c *cluster) keyOfEach() []string {
 func asOneOf(names ...string) func(*Config) {
 	return func(cfg *Config) {
 		cfg.Founders = node.Founders{Count: len(names), Names: names}
-		for _, name := range names {
-			withJoin(name + ":1")(cfg)
-		}
+		joining(names...)(cfg)
 	}
 }

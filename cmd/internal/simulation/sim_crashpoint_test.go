@@ -105,10 +105,9 @@ type scenario struct {
 	actor string        // the node that runs change
 	down  time.Duration // how long killed nodes stay down; 0 means downTime
 	// replaceAfter is Config.ReplaceAfter of all nodes. An unfinished join is abandoned after this time.
-	replaceAfter  time.Duration
-	retireOnLeave bool
-	before        func(*machines)
-	change        func(*machines)
+	replaceAfter time.Duration
+	before       func(*machines)
+	change       func(*machines)
 	// after checks the result, once the killed nodes have restarted and all joins and leaves have finished.
 	after func(*machines)
 }
@@ -174,7 +173,6 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 		names := strings.Split(s.nodes, "")
 		m := newMachines(c, dir, names...)
 		m.replaceAfter = s.replaceAfter
-		m.retireOnLeave = s.retireOnLeave
 		crash := newCrashPoint(m)
 		for _, name := range names {
 			m.open(name)

@@ -3,16 +3,11 @@ package simulation
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"pipelinedht/partition/storage"
-	"pipelinedht/tests/harness"
 )
 
 // nodeState is the state of a node when one of its files is corrupted.
@@ -204,12 +199,8 @@ func (f *faults) replaceDisk(name string, cause error) {
 		f.c.t.Errorf("%s does not say what to do", name)
 	}
 
-	m := f.machines
-	harness.Must(f.c.t, os.RemoveAll(filepath.Join(m.dir, name)))
-	m.setDisk(name, vfs.NewCrashableMem())
-	m.disk(name).corruption.Store(nil)
-
+	f.machines.emptyDisk(name)
 	f.workload.rejoining.Store(name, true)
-	m.open(name, asOneOf(f.world.names()...))
+	f.machines.open(name, joining(f.world.names()...))
 	f.superviseUntil(name, "ready", func() bool { return f.c.node(name).Ready() == nil })
 }

@@ -13,16 +13,22 @@ import (
 // The faults in this file test node and cluster identity (P13 in docs/internals/guarantees.md). Each needs a settled
 // cluster with no other faults, and returns any violation that it observes.
 
-// startEmptyAndCutOff restarts an in-memory member, configured as the cluster's first founder. The node stays isolated
-// for much longer than a bootstrap takes, while clients keep using it. It must not start its own cluster.
+// startEmptyAndCutOff kills an in-memory member, and restarts it with openEmptyAndCutOff.
 func (w *workload) startEmptyAndCutOff(name string) (violation error) {
+	others := slices.DeleteFunc(w.c.members(w.main), func(other string) bool { return other == name })
+	w.c.kill(name)
+	return w.openEmptyAndCutOff(name, others, func(name string, options ...func(*Config)) { w.c.open(name, options...) })
+}
+
+// openEmptyAndCutOff starts a member that has lost its data, with itself first in its --join list. The node stays isolated
+// for much longer than a bootstrap takes, while clients keep using it. It must not start its own cluster.
+func (w *workload) openEmptyAndCutOff(name string, others []string, open func(string, ...func(*Config))) (violation error) {
 	c := w.c
-	others := slices.DeleteFunc(c.members(w.main), func(other string) bool { return other == name })
-	c.kill(name)
 	heal := c.net.partition(name+":1", "")
 	w.rejoining.Store(name, true)
 	defer w.rejoining.Delete(name)
-	n := c.open(name, asOneOf(append([]string{name}, others...)...))
+	open(name, joining(append([]string{name}, others...)...))
+	n := c.node(name)
 	time.Sleep(4 * node.BootstrapDelay)
 	if n.Serving() == nil {
 		violation = fmt.Errorf("%s has started empty and cut off, and serves a cluster of its own", name)

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -35,6 +36,37 @@ func (f *faults) stopZone(r *rand.Rand) {
 
 // killAll kills all nodes that have disks.
 func (f *faults) killAll(r *rand.Rand) { f.kill(r, f.machines.names...) }
+
+func hasWrongClocksAndDisks(w *world) bool { return w.wrongClocks && hasDisks(w) }
+
+// bootWithClockAhead kills all nodes, and sets one machine's clock ahead by more than a key's TTL. The key must survive.
+func (f *faults) bootWithClockAhead(r *rand.Rand) {
+	const key = "/db/outlives-the-outage"
+	ttl := f.c.maxClockOffset - time.Minute
+	if !f.sleep(r, f.world.calm, f.world.length) {
+		return
+	}
+
+	via := f.c.client(f.member(r))
+	_, putErr := via.Do("PUT", fmt.Sprint(key, "?ttl=", ttl.Seconds()), []byte("v"))
+	written := time.Now()
+	f.restart(r, "killed, and one clock set ahead", f.machines.names, func(victims []string) func(string) {
+		start := f.crash(r)(victims)
+		if len(victims) > 0 {
+			f.c.setClock(oneOf(r, victims...), 2*f.c.maxClockOffset)
+		}
+		return start
+	})
+
+	for ; putErr == nil && time.Since(written) < ttl/2; time.Sleep(attemptInterval) {
+		if resp, err := via.Do("GET", key, nil); err == nil {
+			if resp.Body != "v" {
+				f.c.t.Errorf("a key with a TTL of %v is gone after %v", ttl, time.Since(written))
+			}
+			return
+		}
+	}
+}
 
 func (f *faults) kill(r *rand.Rand, victims ...string) {
 	f.restart(r, "killed", victims, f.crash(r))
@@ -126,7 +158,7 @@ func (f *faults) loseMemory(r *rand.Rand) {
 	f.c.kill(victim)
 	f.sleepFaultDuration(r)
 	f.workload.rejoining.Store(victim, true)
-	f.c.open(victim, asOneOf(names...))
+	f.c.open(victim, joining(names...))
 }
 
 // reserveAllNodes keeps other faults from stopping nodes until release is called. It reports whether all nodes are

@@ -65,6 +65,7 @@ var everyFault = []fault{
 	{"disks stalled", 0.25, 0.3, 2, hasDisks, (*faults).stallSomeDisks},
 	{"disks slow at times", 0.1, 0.5, 3, hasDisks, (*faults).slowDisksTemporarily},
 	{"disks slow for good", 0.5, 0.2, permanent, hasDisks, (*faults).slowDisksPermanently},
+	{"a clock ahead at boot", 0.4, 0.4, permanent, hasWrongClocksAndDisks, (*faults).bootWithClockAhead},
 }
 
 func startFaults(w *world, s *loadBursts, m *machines) *faults {

@@ -26,9 +26,10 @@ type observer struct {
 // wait is a period during which a client waited for a node.
 type wait struct {
 	span
-	what string // GET, PUT or /readyz
-	via  string
-	err  error // last error; nil if the first attempt succeeded
+	what      string // GET, PUT or /readyz
+	via       string
+	partition int   // of the call's key, or anyPartition
+	err       error // last error; nil if the first attempt succeeded
 }
 
 // statusSample is the cluster status reported by one node at one time.
@@ -75,7 +76,7 @@ func (o *observer) start(world *world) {
 
 // await repeats an attempt until it succeeds, the node is outside the cluster, or the workload halts.
 func (o *observer) await(what, via string, attempt func() error) wait {
-	result := wait{what: what, via: via}
+	result := wait{what: what, via: via, partition: anyPartition}
 	result.from = o.timeline.now()
 	for {
 		err := attempt()
@@ -94,6 +95,7 @@ func (o *observer) call(via, method, key string) {
 		_, err := o.w.c.client(via).DoContext(o.w.ctx, method, "/db/"+key, nil, "DHT-Cluster", o.w.main.String())
 		return err
 	})
+	result.partition = int(partition.Of([]byte(key), o.w.c.partitions))
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -143,14 +145,14 @@ func (o *observer) pollStatus(r *rand.Rand) {
 	}
 }
 
-// putTime returns a latency quantile and the count of the PUTs that began during s.
-func (o *observer) putTime(s span, quantile float64) (took time.Duration, count int) {
+// putTime returns a latency quantile and the count of the PUTs that began during s, in the partitions that count.
+func (o *observer) putTime(s span, quantile float64, counts func(p int) bool) (took time.Duration, count int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
 	var times []time.Duration
 	for _, call := range o.calls {
-		if call.what == "PUT" && s.covers(span{call.from, call.from}) {
+		if call.what == "PUT" && s.covers(span{call.from, call.from}) && counts(call.partition) {
 			times = append(times, call.length())
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -99,10 +100,12 @@ func TestCheckerOfNodeExitsIgnoresNodesOutsideCluster(t *testing.T) {
 
 func TestSimulationReportsPrimaryThatDropsAllItsHealthyFollowers(t *testing.T) {
 	lastTwo := loneReplica{stays: "n1", dropped: []string{"n2"}, learners: []string{"n3"}}
+	takeover := lastTwo
+	takeover.peers, takeover.replacesPrimary, takeover.awaitsSecond = 5, true, true
 	allThree := loneReplica{stays: "n1", dropped: []string{"n2", "n3"}}
 	for _, tt := range []struct {
 		change       loneReplica
-		down, cutOff string
+		down, cutOff string // down may list several nodes
 		isWrong      bool
 	}{
 		{lastTwo, "n2", "", false},
@@ -110,9 +113,14 @@ func TestSimulationReportsPrimaryThatDropsAllItsHealthyFollowers(t *testing.T) {
 		{lastTwo, "n3", "", true},
 		{lastTwo, "n3", "n4", true},
 		{lastTwo, "n4", "n1", true},
+		{lastTwo, "n1 n3", "", true},
+		{takeover, "n1 n3", "", false},
+		{takeover, "n3 n4 n5", "", false},
+		{takeover, "n1", "", true},
+		{takeover, "n3", "", true},
 		{allThree, "n3", "n1", true},
 	} {
-		outages := []*incident{{nodes: []string{tt.down}, effect: stops}, {nodes: []string{tt.cutOff}, effect: stops, isolates: true}}
+		outages := []*incident{{nodes: strings.Fields(tt.down), effect: stops}, {nodes: []string{tt.cutOff}, effect: stops, isolates: true}}
 		v := &invariants{lone: []loneReplica{tt.change}, timeline: &timeline{incidents: outages}}
 		if err := v.checkMinority(); (err != nil) != tt.isWrong {
 			t.Errorf("%+v while %s is down, and %q cut off: got %v, want a violation: %v", tt.change, tt.down, tt.cutOff, err, tt.isWrong)

@@ -101,6 +101,14 @@ func (tl *timeline) during(s span, matches func(*incident) bool) (found []*incid
 	return found
 }
 
+// nodesOut returns the nodes that had an outage during s.
+func (tl *timeline) nodesOut(s span) (names []string) {
+	for _, i := range tl.during(s, (*incident).isOutage) {
+		names = append(names, i.nodes...)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
 func (tl *timeline) String() string {
 	var text strings.Builder
 	for _, i := range tl.incidents {

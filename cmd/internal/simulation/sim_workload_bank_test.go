@@ -165,7 +165,7 @@ func (b *bank) send(r *rand.Rand, path string, lines []string, headers ...string
 	switch {
 	case resp.Header.Get("DHT-Repeated") != "":
 		b.repeats++
-	case err == nil, v.wasOutside():
+	case err == nil, v.wasNoMember():
 	case resp.Status == 0, resp.Status == http.StatusServiceUnavailable, resp.Status == http.StatusGatewayTimeout:
 		b.failed = append(b.failed, fmt.Errorf("at %v through %s: %w", b.w.history.Now(), n.Name(), err))
 	default:

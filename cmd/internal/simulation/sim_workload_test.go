@@ -40,6 +40,8 @@ type workload struct {
 	mirrors []*harness.Mirror
 	// rejoining has the names of nodes that have restarted empty. They must never serve another cluster.
 	rejoining sync.Map
+	// admitted has the names of the nodes that have been members. See isBound.
+	admitted sync.Map
 	// mayLackJournals is set when journals of changed keys may have been lost to a full disk, a rollback or an
 	// overflow. An incremental backup may then contain whole partitions.
 	mayLackJournals atomic.Bool
@@ -163,7 +165,15 @@ func (w *workload) runningMembers() (nodes []*Node) {
 // isOutside reports whether a node is running outside the workload's cluster. Rejoining nodes always count as members.
 func (w *workload) isOutside(name string) bool {
 	n := w.c.node(name)
-	return n != nil && w.record(n).wasOutside()
+	_, isRejoining := w.rejoining.Load(name)
+	return n != nil && !isRejoining && n.Membership().Record.Cluster != w.main
+}
+
+// isBound reports whether a node may serve only the workload's cluster, even after it has left. That holds for every node
+// that has been a member, except for a scratch node.
+func (w *workload) isBound(name string) bool {
+	_, wasAdmitted := w.admitted.Load(name)
+	return wasAdmitted && !w.c.isScratch(name)
 }
 
 // next sleeps for a random duration up to longest. It returns false if the workload stops first.
@@ -230,24 +240,39 @@ type requestRecorder struct {
 	w          *workload
 	n          *Node
 	membership *member.Member // at the start of the request; nil for a rejoining node, which always counts as a member
+	isBound    bool           // see workload.isBound
 }
 
 func (w *workload) record(n *Node) *requestRecorder {
 	if _, ok := w.rejoining.Load(n.Name()); ok {
 		return &requestRecorder{w: w, n: n}
 	}
-	return &requestRecorder{w: w, n: n, membership: n.Membership()}
+	return &requestRecorder{w: w, n: n, membership: n.Membership(), isBound: w.isBound(n.Name())}
 }
 
-// wasOutside reports whether the node was outside the workload's cluster at any time during the request.
-func (v *requestRecorder) wasOutside() bool {
+// wasOutside reports whether the response may come from outside the workload's cluster. A bound node's responses must
+// all be the cluster's, so the checks judge them like a member's.
+func (v *requestRecorder) wasOutside() bool { return !v.isBound && v.wasNoMember() }
+
+// wasNoMember reports whether the node was outside the workload's cluster at any time during the request.
+func (v *requestRecorder) wasNoMember() bool {
 	return v.membership != nil && (v.n.Membership() != v.membership || v.membership.Record.Cluster != v.w.main)
+}
+
+// stayedOutside reports whether the node was outside the workload's cluster throughout the request.
+func (v *requestRecorder) stayedOutside() bool {
+	isUnchanged := v.w.c.node(v.n.Name()) == v.n && v.n.Membership() == v.membership
+	return isUnchanged && v.membership.Record.Cluster != v.w.main
 }
 
 func (v *requestRecorder) Now() time.Duration { return v.w.history.Now() }
 
 func (v *requestRecorder) Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration) {
 	in.Node = v.n.Name()
+	if v.isBound && !out.Unknown && v.stayedOutside() {
+		v.w.c.t.Errorf("%s has left its cluster, but responded to %+v with %+v at %v", in.Node, in, out, v.Now())
+	}
+
 	ok := true
 	if v.wasOutside() {
 		in, out, ok = nonMemberEntry(in, out)
