@@ -26,6 +26,7 @@ const (
 	ErrForgotten
 	ErrTooManySchedules
 	ErrTooFewUp
+	ErrJoinedSince // another node has joined since the joiner compared its keys with the cluster's; compare again
 )
 
 var refusals = [...]string{
@@ -47,6 +48,7 @@ var refusals = [...]string{
 	ErrNotUpgraded: "a node of the cluster runs an older release: upgrade it first",
 	ErrForgotten:   "the node was removed permanently, by dht forget or by another node with its name",
 	ErrTooFewUp:    "too few nodes would stay up",
+	ErrJoinedSince: "another node has joined since this node compared its keys with the cluster's",
 
 	ErrTooManySchedules: "the cluster already monitors the maximum number of backup repositories: drop one with dht status --clear-backup REPOSITORY",
 }
