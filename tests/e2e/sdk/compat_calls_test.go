@@ -21,8 +21,17 @@ type correction struct {
 
 // corrections lists the allowed differences for each test script.
 var corrections = map[string][]correction{
-	"calls.py":  {},
-	"calls.mjs": {},
+	"calls.py": {
+		{`'delete', key, x`, `^refused: .* cannot compare a value`, "deleted any value"},
+		{`^table.update`, `for \d+ s$`, "dropped the TTL"},
+		{`(wait|timeout)=x.* with True$`, `^refused`, "took a flag for a wait of one second"},
+	},
+	"calls.mjs": {
+		{`'delete', key, value: x`, `^refused: .* cannot compare a value`, "deleted any value"},
+		{`^table.update`, `for \d+ s$`, "dropped the TTL"},
+		{`(wait|timeout): x.* with (true|null|'')$`, `^refused`, "waited for a second or not at all, where no limit may be meant"},
+		{`^table.(get|count|batch)\(.*, x\) with| with signal$`, `^refused: .* is not an option`, "ignored the options"},
+	},
 }
 
 // TestSDKResultsMatchReleasedClients makes the same calls with the last release's client and with today's. Unless the release
