@@ -55,7 +55,7 @@ func TestWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 
-		if _, err := c.Backup(t.Context(), io.Discard, nil); err != nil {
+		if _, err := c.BackupWith(t.Context(), io.Discard, viewless); err != nil {
 			t.Error(err)
 		}
 	})
@@ -73,7 +73,7 @@ func TestBackupAcceptsNumericDurationInClusterSettings(t *testing.T) {
 			serveKeys(w, r)
 		})
 
-		if keys, err := c.Backup(t.Context(), io.Discard, nil); keys != 1 || err != nil {
+		if keys, err := c.BackupWith(t.Context(), io.Discard, viewless); keys != 1 || err != nil {
 			t.Errorf("got %d keys, %v", keys, err)
 		}
 	})
