@@ -19,7 +19,8 @@
 //  2. world.build starts the nodes and joins them into a cluster.
 //  3. The workloads start. An observer records call latencies, readiness and the cluster status.
 //  4. Faults are injected for about a minute, each during a burst of calls, and are recorded in a timeline.
-//     Each change of the partition map is checked for replicas that it gives up too early.
+//     Each change of the partition map is checked for replicas that it gives up too early. With churn, nodes also
+//     join, leave and are wiped, and clients keep using those that have left.
 //  5. The faults stop. The cluster must become idle, with equal replicas that match the responses to the clients. Every
 //     budget of every running node must be empty.
 //  6. The histories must be linearizable. The liveness and status checks compare the observations with the timeline.
