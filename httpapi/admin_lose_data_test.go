@@ -35,3 +35,12 @@ func TestRecoveryEndpointAcceptsLossWithoutRecovering(t *testing.T) {
 		t.Errorf("recovered %d times, want 0", f.cluster.recovered)
 	}
 }
+
+func TestLeaveAndRecoveryRejectBodyInsteadOfIgnoringIt(t *testing.T) {
+	f := start(t, kv.Limits{})
+	f.do(t, "POST", "/dht/leave", "peer1").expectLine(t, 400, "takes no body")
+	f.do(t, "POST", "/dht/recover", "lose-data=true").expectLine(t, 400, "takes no body")
+	if f.cluster.left != 0 || f.cluster.recovered != 0 {
+		t.Errorf("got %d leaves and %d recoveries, want none", f.cluster.left, f.cluster.recovered)
+	}
+}
