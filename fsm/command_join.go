@@ -35,6 +35,9 @@ type AddPeer struct {
 	Weight  int             `json:"Weight,omitempty"`
 	// BringsKeys says that the joiner has keys which the cluster may lack.
 	BringsKeys bool `json:"BringsKeys,omitempty"`
+	// ComparedAt is the ring version from which on the joiner has compared its keys with the cluster's, or 0 if conflicts do
+	// not matter. A peer that has joined since may bring the same keys, so the command then fails.
+	ComparedAt partition.Version `json:"ComparedAt,omitempty"`
 }
 
 func (c *AddPeer) apply(e *edit) Refusal {
@@ -56,6 +59,10 @@ func (c *AddPeer) apply(e *edit) Refusal {
 	}
 	if c.Level < e.Map.Level {
 		return ErrOldRelease
+	}
+	hasJoinedSince := func(p partition.Peer) bool { return p.Incarnation == 1 && p.UpAt > c.ComparedAt }
+	if c.ComparedAt != 0 && e.Map.Level >= partition.RecoveryLevel && slices.ContainsFunc(e.Map.Peers, hasJoinedSince) {
+		return ErrJoinedSince
 	}
 	zone := effectiveZone(e.Map.Level, c.Zone, "")
 	if zone == "" && e.Map.HasZones() {

@@ -63,6 +63,7 @@ func (a *joinAdmission) nextRequest() joinrpc.Request {
 	}
 
 	req.Stamp = a.intent.Stamp
+	req.ComparedAt = a.intent.ComparedAt
 	req.Peer = &partition.Peer{
 		ID: a.intent.Membership.Node, Name: a.intent.Name, Address: a.intent.Address, Level: a.level,
 		Zone: a.zone, Weight: a.weight, BringsKeys: a.intent.BringsKeys,

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"time"
@@ -90,6 +91,27 @@ func TestJoinFailsIfJoinerWritesConflictingKeyDuringComparison(t *testing.T) {
 		joining.Wait()
 		c.expect("balance", "100", "a")
 		c.expect("balance", "1", "b")
+	})
+}
+
+func TestOnlyOneOfTwoSimultaneousJoinersBringsTheSameKey(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		startMachines(c, dir, abc...)
+		c.put("b", "k", "of b")
+		time.Sleep(time.Second)
+		c.put("c", "k", "of c")
+
+		c.net.slow(10 * time.Millisecond)
+		var errB, errC error
+		var joining sync.WaitGroup
+		joining.Go(func() { _, errB = c.tryJoin("b", "a") })
+		joining.Go(func() { _, errC = c.tryJoin("c", "a") })
+		joining.Wait()
+
+		expectWords(t, errors.Join(errB, errC), "both sides have written the key k")
+		c.expect("k", "of b", "b")
+		c.expect("k", "of c", "c")
 	})
 }
 
