@@ -51,12 +51,21 @@ func (l heldLock) release(t *testing.T, want string) {
 	}
 }
 
+// requestsAfterLostGrant returns the requests that take and release a lock if the response to the first one is lost. The
+// Go client repeats that request with its idempotency key, and the others look who holds the lock.
+func requestsAfterLostGrant(d *driver) string {
+	if d.language == "go" {
+		return "a POST, b POST, b delete"
+	}
+	return "a POST, b GET, b PATCH, b delete"
+}
+
 func TestSDKLockSurvivesLostResponses(t *testing.T) {
 	t.Parallel()
 	const halfAYear = 15e6 // too long for a renewal to fall due, and for JavaScript's timers
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		for script, want := range map[string]string{
-			"BREAK|200 WRITTEN|200": "a POST, b GET, b PATCH, b delete",
+			"BREAK|200 WRITTEN|200": requestsAfterLostGrant(d),
 			"200|BREAK":             "a POST, a delete",
 		} {
 			nodes := newFakeCluster(t, strings.Split(script, "|")...)
@@ -155,7 +164,7 @@ func TestSDKLockFailsOnUntrustedCertificate(t *testing.T) {
 func TestSDKLockIsReleasedIfGrantedDuringCancel(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, "go asyncio "+nodeEntries, nil, func(t *testing.T, d *driver) {
-		nodes := newFakeCluster(t, "HANG", "200 WRITTEN", "200")
+		nodes := newFakeClusterAt(t, 13, "HANG", "412", "200 WRITTEN", "200")
 		dst := target{Nodes: nodes.nodes[:1]}
 		lock := d.start(t, dst, "lock", args{"key": "k", "ttl": 30})
 		nodes.awaitMethods(t, "a POST")
@@ -163,7 +172,7 @@ func TestSDKLockIsReleasedIfGrantedDuringCancel(t *testing.T) {
 		if _, end := lock.next(t); !strings.HasPrefix(end, "Cancelled") {
 			t.Errorf("the wait ended with %q", end)
 		}
-		nodes.awaitMethods(t, "a POST, a GET, a delete")
+		nodes.awaitMethods(t, "a POST, a DELETE, a GET, a DELETE") // the first DELETE uses up the idempotency key
 	})
 }
 

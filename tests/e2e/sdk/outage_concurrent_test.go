@@ -27,7 +27,7 @@ var concurrentRules = []outageRule{
 		name: "batch passes batches of a locked key", script: `200 {"status":200,"key":"k","value":"new","etag":"7"}` + "\n",
 		steps: "crowd batch/locked, batch/gets shows new, unblock", attempts: "a",
 	},
-	{name: "lock passes writes of locked keys", script: "200", steps: "crowd put/locked1 put/locked2, lock shows 7, unblock", attempts: "a"},
+	{name: "lock passes writes of locked keys", script: "200", steps: "crowd put/locked1 put/locked2, lock shows 7, unblock", attempts: "a1"},
 
 	// A client stays with a busy node, and leaves a silent one.
 	{name: "only overdue read leaves busy node", timeout: 12, script: "HANG|200 new", steps: "bustle get shows new", attempts: "a b"},

@@ -54,7 +54,7 @@ func TestSDKLockWaitFailsOverAfterPowerLoss(t *testing.T) {
 		nodes.nodes[0] = dying.Listener.Addr().String()
 
 		acquire(t, d, nodes, 3600).release(t, "")
-		if got, want := nodes.methods(), "a POST, b GET, b PATCH, b delete"; got != want {
+		if got, want := nodes.methods(), requestsAfterLostGrant(d); got != want {
 			t.Errorf("got the requests %s, want %s", got, want)
 		}
 	})
