@@ -283,7 +283,9 @@ func restartGracefully(t *testing.T, n, observer *harness.Node) {
 func stopAndAwaitDown(t *testing.T, n, observer *harness.Node) {
 	t.Helper()
 	must(t, n.Stop())
-	awaitRing(t, observer, n.Name+" is down", func(r *harness.Ring) bool { return peerOf(r, n).State == "down" })
+	awaitRing(t, observer, n.Name+" is down", func(r *harness.Ring) bool {
+		return slices.Contains([]string{"down", "replaced"}, peerOf(r, n).State) // it is replaced at once if writes need that
+	})
 }
 
 // destroyOneAndVerify calls destroyAndVerify for one of the nodes that are up. It prefers a node that has a partition's
