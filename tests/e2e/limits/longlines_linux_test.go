@@ -102,7 +102,7 @@ func TestCLIRejectsUnboundedResponse(t *testing.T) {
 	t.Parallel()
 	address := harness.ServeLongLines(t)
 	oneRecord := func(w io.Writer) { _, _ = io.WriteString(w, `{"key":"k","value":"v"}`) }
-	for _, line := range []string{"get k", "add k", "del k", "keys", "keys --local", "watch", "status", "backup -", "import -"} {
+	for _, line := range []string{"get k", "add k", "del k", "keys", "keys --local", "watch", "status", "backup - --consistent=false", "import -"} {
 		expectLongLineRejected(t, overTheLimit, oneRecord, append([]string{harness.Program(), "--addr", address}, strings.Fields(line)...)...)
 	}
 }
