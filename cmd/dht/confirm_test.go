@@ -30,12 +30,16 @@ func TestDestructiveCommandsPromptOnlyOnTerminal(t *testing.T) {
 		return run("config replicas") + run("get k") + string(file)
 	}
 
-	for _, c := range []struct{ setUp, line, question string }{
-		{"config replicas 3", "config replicas 1", "from 3 to 1"},
-		{"get people -f file", "backup file", "file is not a backup"},
-		{"backup file --addr " + other.Address, "backup file", "file is a backup of another cluster"},
-		{"backup file", "backup file --prefix k", "keys outside this prefix"},
-		{"put k new", "restore old.dht --overwrite", "written after the backup"},
+	const backup = "backup --consistent=false " // nodes start only one consistent backup a second
+	for _, c := range []struct {
+		setUp, line, question string
+		needsYes              bool // in a script
+	}{
+		{"config replicas 3", "config replicas 1", "from 3 to 1", false},
+		{"get people -f file", backup + "file", "file is not a backup", true},
+		{backup + "file --yes --addr " + other.Address, backup + "file", "file is a backup of another cluster", true},
+		{backup + "file --yes", backup + "file --prefix k", "keys outside this prefix", true},
+		{"put k new", "restore old.dht --overwrite", "written after the backup", false},
 	} {
 		args := clitest.SplitArgs(c.line)
 		for _, typed := range []string{"no\n", ""} {
@@ -55,8 +59,9 @@ func TestDestructiveCommandsPromptOnlyOnTerminal(t *testing.T) {
 			run(c.setUp)
 			before := state()
 			got := proceed()
-			if got.Status != cli.ExitOK || state() == before {
-				t.Errorf("dht %s, %s: got %+v, want a change", c.line, how, got)
+			changes := how != "in a script" || !c.needsYes
+			if (got.Status == cli.ExitOK) != changes || (state() != before) != changes {
+				t.Errorf("dht %s, %s: got %+v, want a change: %t", c.line, how, got, changes)
 			}
 		}
 	}
@@ -69,7 +74,8 @@ func TestDestructiveCommandsPromptOnlyOnTerminal(t *testing.T) {
 	}
 
 	for _, harmless := range []string{
-		"config replicas 5", "config replicas 5", "config missing 404", "backup new --prefix k", "backup new --prefix k", "backup new", "backup new",
+		"config replicas 5", "config replicas 5", "config missing 404",
+		backup + "new --prefix k", backup + "new --prefix k", backup + "new", backup + "new",
 		"restore new", "restore new --overwrite --dry-run",
 	} {
 		got := n.RunOnTerminal(t, "", clitest.SplitArgs(harmless)...)

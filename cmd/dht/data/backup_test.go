@@ -74,7 +74,7 @@ func TestBackupOfDepartedNodeDoesNotOverwriteClusterBackup(t *testing.T) {
 
 	says(n.Run(t, "", "backup", nightly), cli.ExitError, "was not replaced")
 	says(n.Run(t, "", "backup", nightly, "--consistent=false"), cli.ExitError, "was not replaced")
-	says(n.Run(t, "", "backup", nightly, "--addr", n.Address+","+n.Address), cli.ExitError, "was not replaced")
+	says(n.Run(t, "", "backup", nightly, "--yes", "--consistent=false", "--addr", n.Address+","+n.Address), cli.ExitError, "was not replaced")
 	says(n.Run(t, "", "restore", "--check", nightly), cli.ExitOK, ": 20 keys")
 
 	says(n.Run(t, "", "backup", own), cli.ExitOK, "")
