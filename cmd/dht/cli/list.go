@@ -62,7 +62,7 @@ func (p *Program) PrintRecords(l Listing, records iter.Seq2[record.Record, error
 	count.Progress.Terminal = count.Progress.Terminal && !term.IsTerminal(p.Stdout)
 	defer count.Progress.Clear()
 
-	out := bufio.NewWriter(p.Stdout)
+	out := bufio.NewWriterSize(p.Stdout, 64<<10)
 	for r, err := range records {
 		if err != nil {
 			out.Flush() // the listing's error is the one to report
