@@ -66,3 +66,24 @@ func TestUnknownVariablesGetWarning(t *testing.T) {
 		})
 	}
 }
+
+func TestCommandsReadTokenFile(t *testing.T) {
+	t.Chdir(t.TempDir())
+	created := dht.Run(t, "", nil, "token", "admin")
+	for name, text := range map[string]string{"tokens": created.Stdout, "token": created.Stderr} {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	n := dht.StartNode(t, nil, "--name", "peer1", "--tokens", "tokens")
+	t.Setenv("DHT_TOKEN", "an old token")
+	t.Setenv("DHT_TOKEN_FILE", "token")
+
+	for _, line := range []string{
+		"put k v", "get k", "keys", "import -", "status", "peers --addr " + n.Address + "," + n.Address, "verify -t 100ms", "bench -t 100ms --keys 1",
+	} {
+		if got := n.Run(t, `{"key":"k","value":"v"}`, strings.Fields(line)...); got.Status != cli.ExitOK {
+			t.Errorf("dht %s: got %+v, want success", line, got)
+		}
+	}
+}
