@@ -192,7 +192,10 @@ func (h *churn) join(n *Node, members, registers []string) error {
 	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Write, Key: registers[0], Value: own})
 	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Remove, Key: registers[1]})
 	_, err := h.c.tryJoinOf(n, members...)
-	if isNew := !h.w.isBound(n.Name()); isNew && err != nil && strings.Contains(err.Error(), "--lose-data") {
+	if err != nil && strings.Contains(err.Error(), "--lose-data") {
+		if h.w.isBound(n.Name()) {
+			return fmt.Errorf("it has written nothing since it left, but its join reports a conflict: %v", err)
+		}
 		ctx, cancel := timeout(joinTimeout)
 		defer cancel()
 		_, err = n.JoinLosingData(ctx, contactsOf(members))
