@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"pipelinedht/cmd/internal/node/diagnosis"
 	"pipelinedht/partition/storage"
 )
 
@@ -170,7 +171,7 @@ func irreparableCorruption(n *Node) error {
 	if h == nil || h.Status().Damage.BlocksWrites { // a node that cannot write must exit by itself
 		return nil
 	}
-	return h.Status().Damage.Err
+	return diagnosis.WithDataRemedy(h.Status().Damage.Err) // with the advice that a failed start adds
 }
 
 // superviseScrub waits for the startup scrub. For a large store, it waits only long enough for raft.db to be checked.
