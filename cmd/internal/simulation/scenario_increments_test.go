@@ -280,6 +280,7 @@ func TestBackupCopiesWholePartitionsWhenPositionIsInvalid(t *testing.T) {
 		c.kill("b")
 		c.awaitQuorumLoss("a")
 		c.recover("a", 3)
+		c.acceptLoss("a")
 		ch.expectFull("a", "another cluster")
 	})
 }
