@@ -64,7 +64,12 @@ var errExpired = errors.New("the client certificate has expired: renew the files
 // a renewal that is up to retryTimeout late, but fail at once if the certificate had expired before they began.
 func (s session) awaitsRenewal(err error, start time.Time) bool {
 	config := s.cluster.pool.transports().config
-	return errors.Is(err, errExpired) && !expiresBefore(config, start) && !expiresBefore(config, time.Now().Add(-retryTimeout))
+	return errors.Is(err, errExpired) && !expiresBefore(config, start) && !s.isRenewalOverdue()
+}
+
+// isRenewalOverdue reports whether the client's certificate has been expired for longer than retryTimeout.
+func (s session) isRenewalOverdue() bool {
+	return expiresBefore(s.cluster.pool.transports().config, time.Now().Add(-retryTimeout))
 }
 
 // isExpiryAlert reports whether a server has rejected the handshake because the client's certificate has expired. With
