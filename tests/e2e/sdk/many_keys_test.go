@@ -45,8 +45,15 @@ var manyKeysProxies = map[string]func(*httputil.ReverseProxy){
 	},
 }
 
+// newProxy returns a proxy that buffers requests, as nginx does. Otherwise net/http would discard the rest of a batch
+// when the node sends its first results.
 func newProxy(n *harness.Node) *httputil.ReverseProxy {
-	rewrite := func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: n.Address()}) }
+	rewrite := func(r *httputil.ProxyRequest) {
+		r.SetURL(&url.URL{Scheme: "http", Host: n.Address()})
+		if body, _ := io.ReadAll(r.In.Body); len(body) > 0 { // the client reports a body that broke off
+			r.Out.Body = io.NopCloser(bytes.NewReader(body))
+		}
+	}
 	return &httputil.ReverseProxy{Rewrite: rewrite, ErrorLog: log.New(io.Discard, "", 0)}
 }
 

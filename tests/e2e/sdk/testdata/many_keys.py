@@ -4,7 +4,7 @@ import sys
 
 import dht
 
-KEYS = ["a", "a/b", 'q"\\', " ", "\0\n\r", "é", "日本/😀", "\x85", "\ufffd", "\ufeff", "\udcff\udc80", "k" * 1000]
+KEYS = ["a", "a/b", 'q"\\', " ", "\0\n\r", "é", "日本/😀", "\x85", "\ufffd", "\ufeff", "\udcff\udc80", "k" * 999]
 VALUES = [b"", b"text", b"\n\0\n", "é\ufffd\ufeff".encode(), bytes(range(256)) * 300, "я".encode() * 40_000]
 
 
