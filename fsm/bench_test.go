@@ -134,7 +134,7 @@ func (c *modelCluster) joinOne() {
 func (c *modelCluster) loseOne() {
 	lost := partition.NodeID(len(c.Map.Peers) / 2)
 	changes := make(map[partition.NodeID][]partition.Change)
-	for i, row := range c.Map.Table {
+	for i, row := range c.Map.Rows {
 		if !slices.Contains(row.InSync, lost) {
 			continue
 		}
@@ -154,7 +154,7 @@ func (c *modelCluster) spread() (leases, successors, peak float64) {
 	leads := make(map[partition.NodeID]int)
 	leasesOf := make(map[[2]partition.NodeID]bool) // primary and follower
 	inherits := make(map[[2]partition.NodeID]int)  // primary and first follower
-	for _, row := range c.Map.Table {
+	for _, row := range c.Map.Rows {
 		leads[row.Primary]++
 		inherits[[2]partition.NodeID{row.Primary, row.Target[1]}]++
 		for _, id := range row.Target[1:] {
@@ -166,5 +166,5 @@ func (c *modelCluster) spread() (leases, successors, peak float64) {
 		maxLed = max(maxLed, leads[pair[1]]+more)
 	}
 	nodes := float64(len(leads))
-	return float64(len(leasesOf)) / nodes, float64(len(inherits)) / nodes, float64(maxLed) * nodes / float64(len(c.Map.Table))
+	return float64(len(leasesOf)) / nodes, float64(len(inherits)) / nodes, float64(maxLed) * nodes / float64(len(c.Map.Rows))
 }

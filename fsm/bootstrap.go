@@ -18,7 +18,7 @@ func (cfg *Config) bootstrapStore(s *raftfix.Store) error {
 	}
 
 	first := &bootstrap{
-		Cluster: cfg.Cluster, Settings: *cfg.Bootstrap, Stamp: cfg.Stamp, Level: cfg.Level, Name: cfg.Name, Address: cfg.Address,
+		Cluster: cfg.Cluster, Settings: *cfg.Bootstrap, Timestamp: cfg.Timestamp, Level: cfg.Level, Name: cfg.Name, Address: cfg.Address,
 		Zone: cfg.Zone, Weight: cfg.Weight, Recovery: cfg.Recovery,
 	}
 	h := header{Proposer: cfg.Self, Incarnation: cfg.Incarnation}
@@ -36,15 +36,15 @@ func (cfg *Config) bootstrapStore(s *raftfix.Store) error {
 
 // bootstrap is the first command of a log. It creates a cluster of one node.
 type bootstrap struct {
-	Cluster  partition.ClusterID `json:"Cluster"`
-	Settings partition.Settings  `json:"Settings"`
-	Stamp    partition.Stamp     `json:"Stamp"`
-	Level    partition.Level     `json:"Level"`
-	Name     string              `json:"Name"`
-	Address  string              `json:"Address"`
-	Zone     string              `json:"Zone,omitempty"`
-	Weight   int                 `json:"Weight,omitempty"`
-	Recovery *partition.Recovery `json:"Recovery,omitempty"`
+	Cluster   partition.ClusterID `json:"Cluster"`
+	Settings  partition.Settings  `json:"Settings"`
+	Timestamp partition.Timestamp `json:"Stamp"`
+	Level     partition.Level     `json:"Level"`
+	Name      string              `json:"Name"`
+	Address   string              `json:"Address"`
+	Zone      string              `json:"Zone,omitempty"`
+	Weight    int                 `json:"Weight,omitempty"`
+	Recovery  *partition.Recovery `json:"Recovery,omitempty"`
 }
 
 // apply is reached only if the cluster already exists. State.bootstrap handles the first command.
@@ -58,23 +58,23 @@ func (s *State) bootstrap(h header, b *bootstrap) Refusal {
 
 	only := []partition.NodeID{h.Proposer}
 	s.Map = &partition.Map{
-		Cluster:  b.Cluster,
-		Settings: b.Settings,
-		Version:  1,
-		Level:    b.Level,
-		Stamp:    b.Stamp,
+		Cluster:   b.Cluster,
+		Settings:  b.Settings,
+		Version:   1,
+		Level:     b.Level,
+		Timestamp: b.Timestamp,
 		Peers: []partition.Peer{{
 			ID: h.Proposer, Name: b.Name, Address: b.Address, Incarnation: h.Incarnation, Level: b.Level, UpAt: 1,
 			Zone: effectiveZone(b.Level, b.Zone, ""), Weight: effectiveWeight(b.Level, b.Weight, 0),
 		}},
-		Table: make([]partition.Row, b.Settings.Partitions),
+		Rows: make([]partition.Row, b.Settings.Partitions),
 	}
 	if b.Level >= partition.RecoveryLevel {
 		s.Map.Recovery = b.Recovery
 	}
 
-	for i := range s.Map.Table {
-		s.Map.Table[i] = partition.Row{Epoch: 1, Term: 1, Primary: h.Proposer, InSync: only, Target: only, MinInSync: 1}
+	for i := range s.Map.Rows {
+		s.Map.Rows[i] = partition.Row{Epoch: 1, Term: 1, Primary: h.Proposer, InSync: only, Target: only, MinInSync: 1}
 	}
 	s.Last = map[partition.NodeID]lastCommand{h.Proposer: {Incarnation: h.Incarnation}}
 	return 0

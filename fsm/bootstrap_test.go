@@ -12,14 +12,14 @@ import (
 func TestBootstrapGivesAllPartitionsToFirstNode(t *testing.T) {
 	l := newTestLog(t, 4)
 	want := &partition.Map{
-		Cluster:  9,
-		Settings: partition.Settings{Partitions: 4, Replicas: 3, Hash: "xxhash64"},
-		Version:  1,
-		Stamp:    3,
-		Peers:    []partition.Peer{{ID: 1, Name: "n1", Address: "h1:1", Incarnation: 1, UpAt: 1}},
+		Cluster:   9,
+		Settings:  partition.Settings{Partitions: 4, Replicas: 3, Hash: "xxhash64"},
+		Version:   1,
+		Timestamp: 3,
+		Peers:     []partition.Peer{{ID: 1, Name: "n1", Address: "h1:1", Incarnation: 1, UpAt: 1}},
 	}
 	for range 4 {
-		want.Table = append(want.Table, partition.Row{
+		want.Rows = append(want.Rows, partition.Row{
 			Epoch: 1, Term: 1, Primary: 1, InSync: []partition.NodeID{1}, Target: []partition.NodeID{1}, MinInSync: 1,
 		})
 	}

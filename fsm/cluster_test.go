@@ -222,7 +222,7 @@ func (c *cluster) settle() {
 	c.t.Helper()
 	c.eventually(30*time.Second, "settled", func() bool {
 		for id, r := range c.up {
-			if err := r.ChangeCopies(c.ctx(5*time.Second), nextChanges(r.Map(), id)); err != nil {
+			if err := r.ChangeReplicas(c.ctx(5*time.Second), nextChanges(r.Map(), id)); err != nil {
 				c.t.Fatalf("node %v: %v", id, err)
 			}
 		}
@@ -231,7 +231,7 @@ func (c *cluster) settle() {
 			if leader.membership(id).Gone {
 				continue // a removed node may never receive the last change
 			}
-			if slices.ContainsFunc(r.Map().Table, func(row partition.Row) bool { return !row.Settled() }) {
+			if slices.ContainsFunc(r.Map().Rows, func(row partition.Row) bool { return !row.Settled() }) {
 				return false
 			}
 		}
@@ -242,7 +242,7 @@ func (c *cluster) settle() {
 // nextChanges returns what a primary would propose next. First it adds the target to the in-sync set. Then it hands
 // over, or drops the replicas outside the target.
 func nextChanges(m *partition.Map, primary partition.NodeID) (changes []partition.Change) {
-	for i, row := range m.Table {
+	for i, row := range m.Rows {
 		if row.Primary != primary || row.Settled() {
 			continue
 		}

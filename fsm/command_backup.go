@@ -44,9 +44,9 @@ const maxBackupMarks = 128
 //
 // As a command, it is appended to State.BackupMarks.
 type BackupMark struct {
-	ID      uint64            `json:"ID"`
-	At      partition.Stamp   `json:"At"`
-	Version partition.Version `json:"Version,omitempty"` // the ring version when the mark was applied
+	ID      uint64                `json:"ID"`
+	At      partition.Timestamp   `json:"At"`
+	Version partition.RingVersion `json:"Version,omitempty"` // the ring version when the mark was applied
 }
 
 func (c *BackupMark) apply(e *edit) Refusal {
@@ -56,7 +56,7 @@ func (c *BackupMark) apply(e *edit) Refusal {
 }
 
 // AddBackupMark records in the Raft log that an incremental backup is being taken. See BackupMark.
-func (r *Raft) AddBackupMark(ctx context.Context, id uint64, at partition.Stamp) error {
+func (r *Raft) AddBackupMark(ctx context.Context, id uint64, at partition.Timestamp) error {
 	return r.Propose(ctx, &BackupMark{ID: id, At: at})
 }
 

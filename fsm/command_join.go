@@ -25,19 +25,19 @@ func validNameAndAddress(name, address string) bool {
 type AddPeer struct {
 	ID     partition.NodeID `json:"ID"`
 	JoinID uint64           `json:"JoinID"` // random and not zero; identifies this join across retries
-	// Stamp is the minimum for the map's closed timestamp after the join. The records that the joiner imports have
-	// timestamps up to Stamp, and all later writes get higher ones.
-	Stamp   partition.Stamp `json:"Stamp"`
-	Level   partition.Level `json:"Level"` // the feature level of the joiner's release
-	Name    string          `json:"Name"`
-	Address string          `json:"Address"`
-	Zone    string          `json:"Zone,omitempty"`
-	Weight  int             `json:"Weight,omitempty"`
+	// Timestamp is the minimum for the map's closed timestamp after the join. The records that the joiner imports have
+	// timestamps up to Timestamp, and all later writes get higher ones.
+	Timestamp partition.Timestamp `json:"Stamp"`
+	Level     partition.Level     `json:"Level"` // the feature level of the joiner's release
+	Name      string              `json:"Name"`
+	Address   string              `json:"Address"`
+	Zone      string              `json:"Zone,omitempty"`
+	Weight    int                 `json:"Weight,omitempty"`
 	// BringsKeys says that the joiner has keys which the cluster may lack.
 	BringsKeys bool `json:"BringsKeys,omitempty"`
 	// ComparedAt is the ring version from which on the joiner has compared its keys with the cluster's, or 0 if conflicts do
 	// not matter. A peer that has joined since may bring the same keys, so the command then fails.
-	ComparedAt partition.Version `json:"ComparedAt,omitempty"`
+	ComparedAt partition.RingVersion `json:"ComparedAt,omitempty"`
 }
 
 func (c *AddPeer) apply(e *edit) Refusal {
@@ -75,7 +75,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 			return ErrNameTaken
 		}
 		e.markLeaving(old.ID)
-		e.peer(old.ID).Silent = true
+		e.peer(old.ID).MarkedDown = true
 		e.markForgotten(old.ID)
 	}
 
@@ -86,7 +86,7 @@ func (c *AddPeer) apply(e *edit) Refusal {
 		Importing: true, JoinID: c.JoinID, UpAt: e.version, Zone: zone, Weight: effectiveWeight(m.Level, c.Weight, 0),
 		BringsKeys: c.BringsKeys && m.Level >= partition.RecoveryLevel,
 	})
-	m.Stamp = max(m.Stamp, c.Stamp)
+	m.Timestamp = max(m.Timestamp, c.Timestamp)
 	e.Last[c.ID] = lastCommand{Incarnation: 1}
 	e.replan = true
 	return 0

@@ -14,19 +14,19 @@ func TestAddPeerAddsJoinerToPartitionTargets(t *testing.T) {
 	if p != want {
 		t.Fatalf("got %+v, want %+v", p, want)
 	}
-	if l.Map.Version != 2 || l.Map.Stamp != 5 {
-		t.Fatalf("version %d, timestamp %d", l.Map.Version, l.Map.Stamp)
+	if l.Map.Version != 2 || l.Map.Timestamp != 5 {
+		t.Fatalf("version %d, timestamp %d", l.Map.Version, l.Map.Timestamp)
 	}
-	for i, row := range l.Map.Table {
+	for i, row := range l.Map.Rows {
 		if len(row.Target) != 2 || len(row.InSync) != 1 || row.Epoch != 1 || row.MinInSync != 1 {
 			t.Fatalf("partition %d: %+v", i, row)
 		}
 	}
 	low := joiner(3)
-	low.Stamp = 4
+	low.Timestamp = 4
 	l.mustPropose(1, low)
-	if l.Map.Stamp != 5 {
-		t.Fatalf("the closed timestamp fell to %d", l.Map.Stamp)
+	if l.Map.Timestamp != 5 {
+		t.Fatalf("the closed timestamp fell to %d", l.Map.Timestamp)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestAddPeerIsIdempotent(t *testing.T) {
 	l.join(2)
 	before := l.cloneMap()
 	again := joiner(2)
-	again.Stamp, again.Address = 99, "elsewhere:1"
+	again.Timestamp, again.Address = 99, "elsewhere:1"
 	l.mustPropose(1, again)
 	if l.Map.Version != before.Version {
 		t.Fatalf("got %+v, want %+v", l.Map, before)
@@ -114,7 +114,7 @@ func TestJoinerTakesOverNameOfPeerThatIsDownOrAtSameAddress(t *testing.T) {
 				t.Fatalf("the new peer is %v", got)
 			}
 
-			for i, row := range l.Map.Table {
+			for i, row := range l.Map.Rows {
 				for _, id := range row.Target {
 					if id == 2 {
 						t.Fatalf("partition %d is still planned on the old peer: %v", i, row.Target)
@@ -198,14 +198,14 @@ func TestNameTakeoverMarksOldPeerDown(t *testing.T) {
 	successor := joiner(3)
 	successor.Name, successor.Address = "n2", "h2:1"
 	l.mustPropose(1, successor)
-	if p, _ := l.Map.Peer(2); p.State != partition.Leaving || !p.Silent || l.Map.Table[0].Primary != 2 {
-		t.Fatalf("the old peer: %+v, its last replica: %+v", p, l.Map.Table[0])
+	if p, _ := l.Map.Peer(2); p.State != partition.Leaving || !p.MarkedDown || l.Map.Rows[0].Primary != 2 {
+		t.Fatalf("the old peer: %+v, its last replica: %+v", p, l.Map.Rows[0])
 	}
-	if got := l.propose(1, &ForgetPeer{ID: 2}); got != ErrLastCopy {
+	if got := l.propose(1, &ForgetPeer{ID: 2}); got != ErrLastReplica {
 		t.Fatalf("forgotten without giving up its last replica: %v", got)
 	}
 	l.mustPropose(1, &ForgetPeer{2, true})
-	if _, ok := l.Map.Peer(2); ok || l.Map.Table[0].Primary == 2 {
-		t.Fatalf("given up: peers %+v, row %+v", l.Map.Peers, l.Map.Table[0])
+	if _, ok := l.Map.Peer(2); ok || l.Map.Rows[0].Primary == 2 {
+		t.Fatalf("given up: peers %+v, row %+v", l.Map.Peers, l.Map.Rows[0])
 	}
 }

@@ -29,8 +29,8 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 		return 0
 	case !e.hasOtherActivePeer(c.ID):
 		return ErrLastPeer
-	case leaver.State != partition.Active && len(e.Map.OnlyCopyOn(c.ID)) > 0:
-		return ErrLastCopy
+	case leaver.State != partition.Active && len(e.Map.OnlyReplicaOn(c.ID)) > 0:
+		return ErrLastReplica
 	case isOwnLeave && !c.Scratch && !HasEnoughUp(e.Map.Without(c.ID)):
 		return ErrTooFewUp
 	}
@@ -68,10 +68,10 @@ func (c *CancelLeave) apply(e *edit) Refusal {
 
 	p := e.peer(c.ID)
 	p.State = partition.Active
-	p.Silent = false
+	p.MarkedDown = false
 	p.Scratch = false
 	e.replan = true
-	if leaver.Silent {
+	if leaver.MarkedDown {
 		p.State = partition.Down
 		e.lostReplica = true
 	}
@@ -104,14 +104,14 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 		return ErrUnknownPeer
 	}
 
-	only := e.Map.OnlyCopyOn(c.ID)
+	only := e.Map.OnlyReplicaOn(c.ID)
 	switch {
-	case !e.Map.IsSilent(c.ID):
+	case !e.Map.IsDown(c.ID):
 		return ErrNotDown
 	case !e.hasOtherActivePeer(c.ID):
 		return ErrLastPeer
 	case len(only) > 0 && !c.GiveUp:
-		return ErrLastCopy
+		return ErrLastReplica
 	}
 
 	if peer.State != partition.Leaving {
@@ -137,18 +137,18 @@ func (e *edit) hasComeUp(p partition.Peer) bool {
 }
 
 func holdsInSync(m *partition.Map, id partition.NodeID) bool {
-	return slices.ContainsFunc(m.Table, func(r partition.Row) bool { return slices.Contains(r.InSync, id) })
+	return slices.ContainsFunc(m.Rows, func(r partition.Row) bool { return slices.Contains(r.InSync, id) })
 }
 
-// markLeaving marks a peer as leaving. Peer.State cannot be both Leaving and Down, so Peer.Silent records whether the
+// markLeaving marks a peer as leaving. Peer.State cannot be both Leaving and Down, so Peer.MarkedDown records whether the
 // peer is down. Otherwise other nodes would wait for a dead peer.
 func (e *edit) markLeaving(id partition.NodeID) {
 	p := e.peer(id)
-	p.Silent = p.State == partition.Down || p.State == partition.Replaced
+	p.MarkedDown = p.State == partition.Down || p.State == partition.Replaced
 	p.State = partition.Leaving
 	e.replan = true
-	for i := range e.Map.Table {
-		row := &e.Map.Table[i]
+	for i := range e.Map.Rows {
+		row := &e.Map.Rows[i]
 		e.setFormer(row, row.Former)
 	}
 }

@@ -19,7 +19,7 @@ func TestRemovePeer(t *testing.T) {
 		{"that is the only one", func(*testLog) {}, 1, ErrLastPeer},
 		{"when all others are down", func(l *testLog) { l.join(2); l.mustPropose(1, &peerState{2, 1, peerDown}) }, 1, ErrLastPeer},
 		{"when all others leave", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{ID: 2}) }, 1, ErrLastPeer},
-		{"that is down with the last replicas", func(l *testLog) { l.join(2, 3); l.mustPropose(2, &peerState{1, 1, peerDown}) }, 1, ErrLastCopy},
+		{"that is down with the last replicas", func(l *testLog) { l.join(2, 3); l.mustPropose(2, &peerState{1, 1, peerDown}) }, 1, ErrLastReplica},
 		{"that is down, with replicas elsewhere", func(l *testLog) { l.join(2, 3); l.syncTargets(); l.mustPropose(2, &peerState{3, 1, peerDown}) }, 3, 0},
 		{"that is live with the last replicas", func(l *testLog) { l.join(2) }, 1, 0},
 		{"twice", func(l *testLog) { l.join(2); l.syncTargets(); l.mustPropose(1, &RemovePeer{ID: 2}) }, 2, 0},
@@ -53,35 +53,35 @@ func TestLeavingPeerIsDroppedWithItsLastReplica(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2, 3)
 	l.syncTargets()
-	for i, row := range l.Map.Table {
+	for i, row := range l.Map.Rows {
 		if row.MinInSync != 2 {
 			t.Fatalf("partition %d, filled, has minimum %d", i, row.MinInSync)
 		}
 	}
 
 	l.mustPropose(1, &RemovePeer{ID: 3})
-	if l.Map.WantedCopies() != 2 || l.Map.Table[0].MinInSync != 1 {
-		t.Fatalf("wanted %d, minimum %d", l.Map.WantedCopies(), l.Map.Table[0].MinInSync)
+	if l.Map.WantedReplicas() != 2 || l.Map.Rows[0].MinInSync != 1 {
+		t.Fatalf("wanted %d, minimum %d", l.Map.WantedReplicas(), l.Map.Rows[0].MinInSync)
 	}
 
-	for i := range l.Map.Table {
+	for i := range l.Map.Rows {
 		if _, ok := l.Map.Peer(3); !ok {
-			t.Fatalf("dropped with %d replicas left", len(l.Map.Table)-i)
+			t.Fatalf("dropped with %d replicas left", len(l.Map.Rows)-i)
 		}
 
 		set := func(primary partition.NodeID, in ids) {
-			row := l.Map.Table[i]
+			row := l.Map.Rows[i]
 			l.mustPropose(row.Primary, &changeReplicas{[]partition.Change{
 				{Partition: partition.ID(i), Epoch: row.Epoch, Primary: primary, InSync: in},
 			}})
 		}
 
-		row := l.Map.Table[i]
+		row := l.Map.Rows[i]
 		rest := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return id == 3 })
 		if row.Primary == 3 {
 			set(rest[0], row.InSync)
 		}
-		set(l.Map.Table[i].Primary, rest)
+		set(l.Map.Rows[i].Primary, rest)
 	}
 
 	if _, ok := l.Map.Peer(3); ok || !l.isGone(3) {
@@ -119,14 +119,14 @@ func TestForgetPeer(t *testing.T) {
 		{"that leaves and is heard", func(l *testLog) { l.join(2, 3); l.syncTargets(); l.mustPropose(1, &RemovePeer{ID: 2}) }, true, ErrNotDown},
 		{"that is down, with replicas elsewhere", func(l *testLog) { l.join(2, 3); l.syncTargets(); down(l, 2) }, false, 0},
 		{"that is down, with replicas on another one that is", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2, 3); down(l, 2, 3) }, false, 0},
-		{"that is down with the last replica", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2); down(l, 2) }, false, ErrLastCopy},
+		{"that is down with the last replica", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2); down(l, 2) }, false, ErrLastReplica},
 		{"that is down with the last replica, given up", func(l *testLog) { l.join(2, 3); setInSync(l, 0, 2); down(l, 2) }, true, 0},
 		{"that shares the last replicas with one forgotten", func(l *testLog) {
 			l.join(2, 3)
 			setInSync(l, 0, 2, 3)
 			down(l, 2, 3)
 			l.mustPropose(1, &ForgetPeer{ID: 3})
-		}, false, ErrLastCopy},
+		}, false, ErrLastReplica},
 	}
 
 	for _, c := range cases {
@@ -142,7 +142,7 @@ func TestForgetPeer(t *testing.T) {
 				t.Fatal("the map was changed")
 			}
 			p, ok := l.Map.Peer(2)
-			if c.want == 0 && ok && (p.State != partition.Leaving || !p.Silent) {
+			if c.want == 0 && ok && (p.State != partition.Leaving || !p.MarkedDown) {
 				t.Fatalf("the forgotten peer: %+v", p)
 			}
 		})
@@ -158,8 +158,8 @@ func TestPartitionIsResetWhenItsOnlyInSyncPeerIsForgotten(t *testing.T) {
 	before := l.cloneMap()
 	l.mustPropose(1, &ForgetPeer{2, true})
 	v := l.Map.Version
-	for i, row := range l.Map.Table {
-		prev := before.Table[i]
+	for i, row := range l.Map.Rows {
+		prev := before.Rows[i]
 		if i != 4 {
 			if row.Epoch != prev.Epoch || row.ResetAt != 0 {
 				t.Errorf("partition %d: %+v became %+v", i, prev, row)
@@ -172,7 +172,7 @@ func TestPartitionIsResetWhenItsOnlyInSyncPeerIsForgotten(t *testing.T) {
 		}
 	}
 	again, err := readState(bytes.NewReader(seal(l.State)))
-	if err != nil || again.Map.Table[4].ResetAt != v {
+	if err != nil || again.Map.Rows[4].ResetAt != v {
 		t.Errorf("from a snapshot: %v", err)
 	}
 }
@@ -186,7 +186,7 @@ func TestForgottenPeerIsStillMarkedLeavingAfterItRestarts(t *testing.T) {
 	if got := l.apply(header{2, 2, 1}, &peerUp{Address: "h2:1"}); got != 0 {
 		t.Fatal(got)
 	}
-	if p, _ := l.Map.Peer(2); p.State != partition.Leaving || p.Silent {
+	if p, _ := l.Map.Peer(2); p.State != partition.Leaving || p.MarkedDown {
 		t.Fatalf("after its start: %+v", p)
 	}
 }
@@ -205,7 +205,7 @@ func TestCancelLeave(t *testing.T) {
 	l := newSettledLog(t, shape{partitions: 16, nodes: 4})
 	l.mustPropose(4, &RemovePeer{ID: 4})
 	l.mustPropose(4, &CancelLeave{4})
-	for i, row := range l.Map.Table {
+	for i, row := range l.Map.Rows {
 		if !slices.Equal(sorted(row.Target), row.InSync) || l.peerState(4) != partition.Active {
 			t.Errorf("partition %d is %+v, want no replica to move", i, row)
 		}

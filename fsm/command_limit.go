@@ -20,10 +20,10 @@ func (c *LimitReplicas) apply(e *edit) Refusal {
 		return ErrInvalid
 	}
 
-	if prev, _ := e.Map.Peer(e.header.Proposer); e.Map.LimitOf(prev) != min(c.Limit, len(e.Map.Table)) {
+	if prev, _ := e.Map.Peer(e.header.Proposer); e.Map.LimitOf(prev) != min(c.Limit, len(e.Map.Rows)) {
 		p := e.peer(prev.ID)
 		p.Limit = 0
-		p.Limited = c.Limit < len(e.Map.Table)
+		p.Limited = c.Limit < len(e.Map.Rows)
 		e.replan = true
 		if p.Limited {
 			p.Limit = c.Limit
@@ -40,14 +40,14 @@ func (c *LimitReplicas) apply(e *edit) Refusal {
 // replicas.
 func (e *edit) discard(node partition.NodeID, limit int) {
 	excess := -limit
-	for i := range e.Map.Table {
-		if e.Map.Table[i].HasData(node) {
+	for i := range e.Map.Rows {
+		if e.Map.Rows[i].HasData(node) {
 			excess++
 		}
 	}
 
-	for i := 0; i < len(e.Map.Table) && excess > 0; i++ {
-		if e.Map.IsExpendable(&e.Map.Table[i], node) {
+	for i := 0; i < len(e.Map.Rows) && excess > 0; i++ {
+		if e.Map.IsExpendable(&e.Map.Rows[i], node) {
 			row := e.row(partition.ID(i))
 			e.setFormer(row, slices.DeleteFunc(slices.Clone(row.Former), func(id partition.NodeID) bool { return id == node }))
 			excess--

@@ -8,7 +8,7 @@ import (
 
 // dropNode3 takes the last of three nodes out of all in-sync sets.
 func (l *testLog) dropNode3() {
-	for i, row := range l.Map.Table {
+	for i, row := range l.Map.Rows {
 		by := row.Primary
 		if by == 3 {
 			by = 1
@@ -23,8 +23,8 @@ func TestReplicaLimitDiscardsStaleReplicasOnlyOnFullNode(t *testing.T) {
 	expect := func(what string, want int) {
 		t.Helper()
 		kept := 0
-		for _, row := range l.Map.Table {
-			if row.HasData(3) != row.HasCopy(3) {
+		for _, row := range l.Map.Rows {
+			if row.HasData(3) != row.HasReplica(3) {
 				t.Fatalf("%s: %+v", what, row)
 			}
 			if row.HasData(3) {
@@ -54,8 +54,8 @@ func TestLastUpgradedNodeKeepsItsReplicasDespiteReplicaLimit(t *testing.T) {
 		t.Fatal(got)
 	}
 	l.mustPropose(3, &LimitReplicas{Limit: 0})
-	for i, row := range l.Map.Table {
-		if !row.HasData(3) || !row.HasCopy(3) {
+	for i, row := range l.Map.Rows {
+		if !row.HasData(3) || !row.HasReplica(3) {
 			t.Fatalf("partition %d is %+v, want node 3 to keep its replica", i, row)
 		}
 	}
@@ -68,12 +68,12 @@ func TestReplicaLimitKeepsLastReplicaInSecondZone(t *testing.T) {
 	}
 	l.dropNode3()
 	l.mustPropose(3, &LimitReplicas{Limit: 0, Discard: true})
-	if row := l.Map.Table[0]; !row.HasData(3) {
+	if row := l.Map.Rows[0]; !row.HasData(3) {
 		t.Errorf("with two in-sync replicas in zone a: %+v", row)
 	}
 	l.Map.Peers[1].Zone = "c"
 	l.mustPropose(3, &LimitReplicas{Limit: 0, Discard: true})
-	if row := l.Map.Table[0]; row.HasData(3) {
+	if row := l.Map.Rows[0]; row.HasData(3) {
 		t.Errorf("with in-sync replicas in two zones: %+v", row)
 	}
 }

@@ -43,8 +43,8 @@ func (c *peerUp) apply(e *edit) Refusal {
 	p.Level = c.Level
 	p.UpAt = e.version
 	e.markUp(p)
-	for i := range e.Map.Table {
-		if row := &e.Map.Table[i]; row.Primary == prev.ID {
+	for i := range e.Map.Rows {
+		if row := &e.Map.Rows[i]; row.Primary == prev.ID {
 			e.beginTerm(row)
 		}
 	}
@@ -53,7 +53,7 @@ func (c *peerUp) apply(e *edit) Refusal {
 
 // markUp clears a peer's down mark, and replans if it was replaced. A leaving peer keeps leaving.
 func (e *edit) markUp(p *partition.Peer) {
-	p.Silent = false
+	p.MarkedDown = false
 	if p.State == partition.Down || p.State == partition.Replaced {
 		e.replan = e.replan || p.State == partition.Replaced
 		p.State = partition.Active
@@ -92,12 +92,12 @@ func (c *peerState) apply(e *edit) Refusal {
 		if prev.State == partition.Active {
 			e.peer(c.ID).State = partition.Down
 			e.lostReplica = true
-		} else if prev.State == partition.Leaving && !prev.Silent {
-			e.peer(c.ID).Silent = true
+		} else if prev.State == partition.Leaving && !prev.MarkedDown {
+			e.peer(c.ID).MarkedDown = true
 			e.lostReplica = true
 		}
 	case peerBack:
-		if e.Map.IsSilent(c.ID) {
+		if e.Map.IsDown(c.ID) {
 			e.markUp(e.peer(c.ID))
 		}
 	case peerReplaced:

@@ -20,8 +20,8 @@ func TestPeerRestartBeginsNewTermInPartitionsItLeads(t *testing.T) {
 	if p.Incarnation != 4 || p.Address != "new:2" || p.UpAt != v || v != before.Version+1 {
 		t.Fatalf("peer %+v at version %d", p, v)
 	}
-	for i, row := range l.Map.Table {
-		prev := before.Table[i]
+	for i, row := range l.Map.Rows {
+		prev := before.Rows[i]
 		if row.Primary == 1 {
 			prev.Epoch, prev.Term = partition.Epoch(v), partition.Term(v)
 		}
@@ -40,8 +40,8 @@ func TestPeerAnnouncementWithoutRestartUpdatesOnlyItsAddress(t *testing.T) {
 	}
 	l.mustPropose(1, &peerUp{Address: "h1:2"})
 	p, _ := l.Map.Peer(1)
-	if p.Address != "h1:2" || p.UpAt != 1 || l.Map.Table[0].Term != 1 {
-		t.Fatalf("peer %+v, row %+v", p, l.Map.Table[0])
+	if p.Address != "h1:2" || p.UpAt != 1 || l.Map.Rows[0].Term != 1 {
+		t.Fatalf("peer %+v, row %+v", p, l.Map.Rows[0])
 	}
 	if got := l.propose(1, &peerUp{Address: ""}); got != ErrInvalid {
 		t.Fatalf("no Address: %v", got)
@@ -84,7 +84,7 @@ func TestPeerStateTransitions(t *testing.T) {
 			}
 
 			planned := false
-			for _, row := range l.Map.Table {
+			for _, row := range l.Map.Rows {
 				planned = planned || slices.Contains(row.Target, 2)
 			}
 			if planned != (c.want != partition.Replaced) {
@@ -122,8 +122,8 @@ func TestPeerUpReactivatesDownPeer(t *testing.T) {
 		if got := l.apply(header{2, 2, 1}, &peerUp{Address: "h2:1"}); got != 0 {
 			t.Fatal(got)
 		}
-		if got := l.peerState(2); got != partition.Active || !l.Map.HasCopies(2) {
-			t.Fatalf("after %v: %v, has replicas planned: %v", changes, got, l.Map.HasCopies(2))
+		if got := l.peerState(2); got != partition.Active || !l.Map.HasReplicas(2) {
+			t.Fatalf("after %v: %v, has replicas planned: %v", changes, got, l.Map.HasReplicas(2))
 		}
 	}
 }

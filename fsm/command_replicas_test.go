@@ -59,18 +59,18 @@ func TestChangeReplicasIsValidated(t *testing.T) {
 			l := newThreeReplicaLog(t)
 			before := l.cloneMap()
 			if c.c.Epoch == 0 {
-				c.c.Epoch = before.Table[0].Epoch
+				c.c.Epoch = before.Rows[0].Epoch
 			}
 
 			l.mustPropose(c.proposer, &changeReplicas{[]partition.Change{c.c}})
 			if !c.ok {
 				if l.Map.Version != before.Version {
-					t.Fatalf("was executed: %+v", l.Map.Table[0])
+					t.Fatalf("was executed: %+v", l.Map.Rows[0])
 				}
 				return
 			}
 
-			prev, row, v := before.Table[0], l.Map.Table[0], l.Map.Version
+			prev, row, v := before.Rows[0], l.Map.Rows[0], l.Map.Version
 			wantTerm := prev.Term
 			if c.c.NewTerm || c.c.Primary != prev.Primary {
 				wantTerm = partition.Term(v)
@@ -95,7 +95,7 @@ func TestRejectedReplicaChangeDoesNotAffectOthersInSameCommand(t *testing.T) {
 		{Partition: 3, Epoch: 1, Primary: 1, InSync: ids{1}}, // a no-op
 	}})
 	want := []partition.Epoch{3, 1, 3, 1}
-	for i, row := range l.Map.Table {
+	for i, row := range l.Map.Rows {
 		if row.Epoch != want[i] {
 			t.Errorf("partition %d: epoch %d, want %d", i, row.Epoch, want[i])
 		}
@@ -111,8 +111,8 @@ func TestMinInSyncRisesWhenInSyncSetIsComplete(t *testing.T) {
 	l := newTestLog(t, 1)
 	l.join(2, 3)
 	set := func(in ...partition.NodeID) int {
-		l.mustPropose(1, &changeReplicas{[]partition.Change{{Epoch: l.Map.Table[0].Epoch, Primary: 1, InSync: in}}})
-		return l.Map.Table[0].MinInSync
+		l.mustPropose(1, &changeReplicas{[]partition.Change{{Epoch: l.Map.Rows[0].Epoch, Primary: 1, InSync: in}}})
+		return l.Map.Rows[0].MinInSync
 	}
 	steps := []struct {
 		in   ids
@@ -124,11 +124,11 @@ func TestMinInSyncRisesWhenInSyncSetIsComplete(t *testing.T) {
 		}
 	}
 	l.mustPropose(1, &RemovePeer{ID: 3})
-	if got := l.Map.Table[0].MinInSync; got != 1 {
+	if got := l.Map.Rows[0].MinInSync; got != 1 {
 		t.Fatalf("with two peers wanted the minimum is %d", got)
 	}
 	l.join(4)
-	if got := l.Map.Table[0].MinInSync; got != 1 {
+	if got := l.Map.Rows[0].MinInSync; got != 1 {
 		t.Fatalf("a peer joined and the minimum is %d", got)
 	}
 }

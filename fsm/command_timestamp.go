@@ -6,12 +6,12 @@ import "pipelinedht/partition"
 // including all future primaries, whose terms begin with a newer map. A changefeed is therefore complete up to the
 // closed timestamp, even if the next primary's clock is behind.
 type closeTimestamp struct {
-	Stamp partition.Stamp `json:"Stamp"`
+	Timestamp partition.Timestamp `json:"Stamp"`
 }
 
 func (c *closeTimestamp) apply(e *edit) Refusal {
-	if c.Stamp > e.Map.Stamp {
-		e.editMap().Stamp = c.Stamp
+	if c.Timestamp > e.Map.Timestamp {
+		e.editMap().Timestamp = c.Timestamp
 	}
 	return 0
 }

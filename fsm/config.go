@@ -54,13 +54,13 @@ type Config struct {
 	Dir string
 	// AppliedVersion is a ring version that this node is known to have applied before it restarted, or 0. If the cluster
 	// has lost that map, the node reports a divergence instead of adopting the leader's log.
-	AppliedVersion partition.Version
+	AppliedVersion partition.RingVersion
 	// Bootstrap, if not nil, makes this node bootstrap a new cluster with these settings. It is ignored if Dir already
 	// has a Raft state.
 	Bootstrap *partition.Settings
-	// Stamp is the closed timestamp of the first map, so all writes in the new cluster get higher timestamps. It is
+	// Timestamp is the closed timestamp of the first map, so all writes in the new cluster get higher timestamps. It is
 	// used only with Bootstrap.
-	Stamp partition.Stamp
+	Timestamp partition.Timestamp
 	// Recovery is the first map's Recovery, or nil. It is used only with Bootstrap.
 	Recovery *partition.Recovery
 

@@ -35,9 +35,9 @@ func (l *testLog) markDown(down ...partition.NodeID) {
 // keepOnly removes all other nodes from the in-sync sets, in which the first of nodes must be.
 func (l *testLog) keepOnly(nodes ...partition.NodeID) {
 	l.t.Helper()
-	for i := range l.Map.Table {
-		for _, in := range []ids{l.Map.Table[i].InSync, sorted(nodes)} { // hand over, then shrink
-			row := l.Map.Table[i]
+	for i := range l.Map.Rows {
+		for _, in := range []ids{l.Map.Rows[i].InSync, sorted(nodes)} { // hand over, then shrink
+			row := l.Map.Rows[i]
 			l.mustPropose(row.Primary, &changeReplicas{[]partition.Change{{Partition: partition.ID(i), Epoch: row.Epoch, Primary: nodes[0], InSync: in}}})
 		}
 	}
@@ -47,7 +47,7 @@ func TestWritesNeedTwoReplicasAsSoonAsThirdNodeJoins(t *testing.T) {
 	for level, want := range map[partition.Level]int{partition.CopiesLevel - 1: 1, partition.CopiesLevel: 2} {
 		l := newLogAt(t, level, 2)
 		l.joinAtClusterLevel(3)
-		if got := l.Map.Table[0].MinInSync; got != want {
+		if got := l.Map.Rows[0].MinInSync; got != want {
 			t.Errorf("level %d: the minimum is %d, want %d", level, got, want)
 		}
 	}
@@ -59,7 +59,7 @@ func TestWritesNeedTwoReplicasAsSoonAsLevelRisesDuringGrowth(t *testing.T) {
 	for _, p := range slices.Clone(l.Map.Peers) {
 		l.apply(header{p.ID, 2, 1}, &peerUp{Address: p.Address, Level: partition.CopiesLevel})
 	}
-	if got := l.Map.Table[0].MinInSync; l.Map.Level != partition.CopiesLevel || got != 2 {
+	if got := l.Map.Rows[0].MinInSync; l.Map.Level != partition.CopiesLevel || got != 2 {
 		t.Errorf("at level %d, the minimum is %d, want 2", l.Map.Level, got)
 	}
 }
@@ -128,7 +128,7 @@ func TestLeaverThatIsStillMarkedDownKeepsItsReplicas(t *testing.T) {
 	l.markDown(2)
 	l.keepOnly(1)
 	l.mustPropose(2, &RemovePeer{ID: 2})
-	if row := l.Map.Table[0]; !slices.Equal(row.Former, ids{2, 3}) {
+	if row := l.Map.Rows[0]; !slices.Equal(row.Former, ids{2, 3}) {
 		t.Errorf("the former replicas are %v, want the leaver's first, because it has the latest writes", row.Former)
 	}
 }
@@ -139,7 +139,7 @@ func TestForgettingNodeKeepsInSyncReplicaOfLeaverThatIsDown(t *testing.T) {
 	l.keepOnly(2, 3)
 	l.markDown(2, 3)
 	l.mustPropose(1, &ForgetPeer{ID: 3, GiveUp: true})
-	if row := l.Map.Table[0]; !slices.Contains(row.InSync, 2) || row.LostAt() != 0 {
+	if row := l.Map.Rows[0]; !slices.Contains(row.InSync, 2) || row.LostAt() != 0 {
 		t.Errorf("got %+v, want the partition to wait for the leaver", row)
 	}
 }

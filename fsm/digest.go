@@ -27,8 +27,8 @@ type digest struct {
 	// Incarnations contains each peer's latest incarnation (start number), according to the partition map.
 	Incarnations map[partition.NodeID]partition.Incarnation `json:"Incarnations,omitempty"`
 	// UpAt contains, for each peer, the map version that recorded the peer's latest start.
-	UpAt    map[partition.NodeID]partition.Version `json:"UpAt,omitempty"`
-	Version partition.Version                      `json:"Version,omitempty"`
+	UpAt    map[partition.NodeID]partition.RingVersion `json:"UpAt,omitempty"`
+	Version partition.RingVersion                      `json:"Version,omitempty"`
 
 	Term uint64 `json:"Term,omitempty"` // the current Raft term
 	// LeaderLastIndex is the end of the node's log if the node is the leader of Term, and otherwise 0.
@@ -44,7 +44,7 @@ type mapChecksum struct {
 // checksumOf returns a checksum of the map fields that every release computes identically from the same log. Never
 // change this function, or healthy nodes would be fenced during a rolling upgrade.
 func checksumOf(m *partition.Map) uint32 {
-	b := make([]byte, 0, 64*len(m.Table))
+	b := make([]byte, 0, 64*len(m.Rows))
 	add := func(numbers ...uint64) {
 		for _, n := range numbers {
 			b = binary.BigEndian.AppendUint64(b, n)
@@ -55,8 +55,8 @@ func checksumOf(m *partition.Map) uint32 {
 	for _, p := range m.Peers {
 		add(uint64(p.ID), uint64(p.Incarnation))
 	}
-	for i := range m.Table {
-		row := &m.Table[i]
+	for i := range m.Rows {
+		row := &m.Rows[i]
 		add(uint64(row.Epoch), uint64(row.Term), uint64(row.Primary), uint64(len(row.InSync)))
 		for _, id := range row.InSync {
 			add(uint64(id))
@@ -70,7 +70,7 @@ func digestOf(m *partition.Map, checksums []mapChecksum) *digest {
 	d := &digest{Checksums: checksums, Incarnations: make(map[partition.NodeID]partition.Incarnation)}
 	if m != nil {
 		d.Version = m.Version
-		d.UpAt = make(map[partition.NodeID]partition.Version)
+		d.UpAt = make(map[partition.NodeID]partition.RingVersion)
 		for _, p := range m.Peers {
 			d.Incarnations[p.ID] = p.Incarnation
 			d.UpAt[p.ID] = p.UpAt

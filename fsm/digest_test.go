@@ -13,7 +13,7 @@ func TestMapChecksumNeverChanges(t *testing.T) {
 	m := &partition.Map{
 		Version: 9,
 		Peers:   []partition.Peer{{ID: 1, Incarnation: 3}, {ID: 2, Incarnation: 4}},
-		Table:   []partition.Row{{Epoch: 8, Term: 7, Primary: 2, InSync: []partition.NodeID{1, 2}}},
+		Rows:    []partition.Row{{Epoch: 8, Term: 7, Primary: 2, InSync: []partition.NodeID{1, 2}}},
 	}
 	if got, want := checksumOf(m), uint32(0x8a56f6a2); got != want {
 		t.Errorf("checksum: got %#x, want %#x", got, want)

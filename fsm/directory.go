@@ -19,8 +19,8 @@ const dbName = "raft.db"
 var (
 	// ErrLocked means that another process has the directory open. Stop it first.
 	ErrLocked = raftfix.ErrLocked
-	// ErrDamaged means that Raft's stored data is corrupt or incomplete. See raftfix.ErrDamaged.
-	ErrDamaged = raftfix.ErrDamaged
+	// ErrCorrupt means that Raft's stored data is corrupt or incomplete. See raftfix.ErrCorrupt.
+	ErrCorrupt = raftfix.ErrCorrupt
 	// ErrForeign means that the directory belongs to another node, or to another membership of this one. A node with a
 	// new ID needs a new directory.
 	ErrForeign = errors.New("the Raft directory belongs to another node")
@@ -82,7 +82,7 @@ func (cfg *Config) openDirectory() (*raftfix.Store, error) {
 	found, err := s.Get(keyOwner)
 	switch {
 	case errors.Is(err, raftfix.ErrNotFound): // every store is created with an owner
-		err = fmt.Errorf("%w (its owner record is missing)", ErrDamaged)
+		err = fmt.Errorf("%w (its owner record is missing)", ErrCorrupt)
 	case err == nil && string(found) != self:
 		err = fmt.Errorf("%w: its owner is %s, but this is %s", ErrForeign, found, self)
 	}

@@ -43,7 +43,7 @@ func (c *cluster) outvote(r *Raft) {
 func (c *cluster) commitEntries(via *Raft, count int) {
 	c.t.Helper()
 	for range count {
-		if err := via.CloseStamp(c.ctx(10*time.Second), via.Map().Stamp+1); err != nil {
+		if err := via.CloseTimestamp(c.ctx(10*time.Second), via.Map().Timestamp+1); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -167,7 +167,7 @@ func TestRestartedNodeKeepsAppliedEntriesThatTheLeaderLacks(t *testing.T) {
 		c := startCluster(t, 3)
 		c.stop(2)
 		imageIndex := c.up[1].Status().LastIndex
-		if err := c.up[3].CloseStamp(c.ctx(time.Minute), 1000); err != nil {
+		if err := c.up[3].CloseTimestamp(c.ctx(time.Minute), 1000); err != nil {
 			t.Fatal(err)
 		}
 		applied := c.up[3].Map().Version
@@ -186,7 +186,7 @@ func TestRestartedNodeKeepsAppliedEntriesThatTheLeaderLacks(t *testing.T) {
 		for range 2 {
 			newest := c.start(3, func(cfg *Config) { cfg.AppliedVersion = applied })
 			c.eventually(20*time.Second, "a reported divergence", func() bool { return len(newest.Divergence().Peers) > 0 })
-			if stored, err := newest.Inspect(); err != nil || stored.Map.Stamp != 1000 {
+			if stored, err := newest.Inspect(); err != nil || stored.Map.Timestamp != 1000 {
 				t.Errorf("stored map: got %+v, %v; want the timestamp 1000", stored.Map, err)
 			}
 			c.stop(3)

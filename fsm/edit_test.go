@@ -11,7 +11,7 @@ func TestDownPeersAreReplacedAtOnceBelowMinInSync(t *testing.T) {
 	l := newTestLog(t, 8)
 	l.join(2, 3, 4, 5)
 	l.syncTargets()
-	row := l.Map.Table[0]
+	row := l.Map.Rows[0]
 	followers := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return id == row.Primary })
 	for i, want := range []partition.PeerState{partition.Down, partition.Replaced} {
 		l.mustPropose(row.Primary, &peerState{followers[i], 1, peerDown})
@@ -21,7 +21,7 @@ func TestDownPeersAreReplacedAtOnceBelowMinInSync(t *testing.T) {
 			}
 		}
 	}
-	for i, row := range l.Map.Table {
+	for i, row := range l.Map.Rows {
 		if slices.Contains(row.Target, followers[0]) || slices.Contains(row.Target, followers[1]) {
 			t.Errorf("partition %d is planned on %v", i, row.Target)
 		}
@@ -32,7 +32,7 @@ func TestDownPeerIsReplacedImmediatelyWhenOneLiveReplicaRemains(t *testing.T) {
 	l := newTestLog(t, 1)
 	l.join(2, 3, 4)
 	l.syncTargets()
-	row := l.Map.Table[0]
+	row := l.Map.Rows[0]
 	var away, other partition.NodeID
 	for _, id := range row.InSync {
 		if id != row.Primary {
@@ -48,7 +48,7 @@ func TestDownPeerIsReplacedImmediatelyWhenOneLiveReplicaRemains(t *testing.T) {
 		{Partition: 0, Epoch: row.Epoch, Primary: row.Primary, InSync: sorted([]partition.NodeID{row.Primary, away})},
 	}})
 	if got := l.peerState(away); got != partition.Replaced {
-		t.Fatalf("the down peer is %v; row %+v, live peer %d", got, l.Map.Table[0], other)
+		t.Fatalf("the down peer is %v; row %+v, live peer %d", got, l.Map.Rows[0], other)
 	}
 }
 

@@ -25,7 +25,7 @@ type failureDetector struct {
 
 // watchedPeer is the failure detector's state for one peer. It is reset in two cases:
 //
-//   - When a leaving peer is marked down or back (partition.Peer.Silent), so that earlier replies do not undo the down
+//   - When a leaving peer is marked down or back (partition.Peer.MarkedDown), so that earlier replies do not undo the down
 //     mark. Those replies can be very recent if the node has just restarted with an empty directory, and rejoined under
 //     its old name.
 //   - When the peer restarts. The peer can announce its restart before Raft reaches it again, and the downtime of its
@@ -53,12 +53,12 @@ func (r *Raft) newFailureDetector(previous partition.NodeID, started, now time.T
 func (d *failureDetector) contact(p partition.Peer, now time.Time) health.Contact {
 	w, ok := d.peers[p.ID]
 	switch {
-	case !ok || w.silent != p.Silent:
+	case !ok || w.silent != p.MarkedDown:
 		w.RaftFollower = health.NewRaftFollower(0, d.grace, now)
 	case w.incarnation != 0 && w.incarnation != p.Incarnation:
 		w.RaftFollower = health.NewRaftFollower(0, 0, now)
 	}
-	d.peers[p.ID] = watchedPeer{w.RaftFollower, p.Silent, p.Incarnation}
+	d.peers[p.ID] = watchedPeer{w.RaftFollower, p.MarkedDown, p.Incarnation}
 
 	at, lastLog := d.lastReply(p.ID)
 	return w.Observe(at, lastLog, d.lastLog(), now)
@@ -146,9 +146,9 @@ func diagnose(m *partition.Map, p partition.Peer, c health.Contact, silent []par
 		}
 	case partition.Leaving:
 		switch {
-		case p.Silent && c.IsBack():
+		case p.MarkedDown && c.IsBack():
 			return mark(peerBack)
-		case !p.Silent && c.IsDown(m, p.ID, silent):
+		case !p.MarkedDown && c.IsDown(m, p.ID, silent):
 			return mark(peerDown)
 		}
 	case partition.Down, partition.Replaced:

@@ -20,7 +20,7 @@ func TestDiagnose(t *testing.T) {
 		return p
 	}
 	silent := in(partition.Leaving)
-	silent.Silent = true
+	silent.MarkedDown = true
 	newcomer := partition.Peer{ID: 2, Incarnation: 1, Importing: true, State: partition.Down}
 
 	heard := func(silence time.Duration) health.Contact { return health.Contact{Heard: true, Silence: silence} }
@@ -63,7 +63,7 @@ func TestDiagnose(t *testing.T) {
 		{"added, up, and silent since", newcomer, heard(replaceAfter), elsewhere, &peerState{2, 1, peerReplaced}},
 		{"added, with a replica in sync", newcomer, unheard(replaceAfter), settled, &peerState{2, 1, peerReplaced}},
 	} {
-		m := &partition.Map{Table: []partition.Row{c.row}}
+		m := &partition.Map{Rows: []partition.Row{c.row}}
 		if got := diagnose(m, c.p, c.s, nil, replaceAfter); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
 		}
@@ -103,7 +103,7 @@ func TestDetectorIgnoresRepliesFromBeforeItsStart(t *testing.T) {
 		t.Error("ready without an entry")
 	}
 
-	p.Silent = true
+	p.MarkedDown = true
 	now := replied.Add(time.Millisecond)
 	if s := d.contact(p, now); s.Heard {
 		t.Errorf("known to be silent, by what was heard before: %+v", s)
@@ -199,7 +199,7 @@ func TestUnresponsivePeerIsMarkedDownSoonerIfItBlocksPartition(t *testing.T) {
 	} {
 		m := &partition.Map{
 			Level: partition.SpreadLevel, Peers: []partition.Peer{{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "c"}},
-			Table: []partition.Row{{Primary: 1, InSync: c.inSync, Target: []partition.NodeID{1, 2, 3}, MinInSync: 2}},
+			Rows: []partition.Row{{Primary: 1, InSync: c.inSync, Target: []partition.NodeID{1, 2, 3}, MinInSync: 2}},
 		}
 		if got := diagnose(m, m.Peers[2], health.Contact{Heard: true, Silence: health.UrgentDownTimeout}, c.silent, time.Hour); (got != nil) != c.want {
 			t.Errorf("in sync %v, silent %v: the command for node 3 is %+v, want one: %v", c.inSync, c.silent, got, c.want)

@@ -9,13 +9,13 @@ import (
 
 // Event is something that has happened to a peer. Events are for operators; no decision depends on them.
 type Event struct {
-	Version partition.Version `json:"version"` // the ring version after the event
-	At      time.Time         `json:"at"`      // in whole seconds, by the Raft leader's clock
-	ID      partition.NodeID  `json:"id"`
-	Name    string            `json:"name"`
-	Address string            `json:"address"`
-	What    string            `json:"what"`         // follows the name in a sentence: "has joined"
-	By      string            `json:"by,omitempty"` // the client that requested the change
+	Version partition.RingVersion `json:"version"` // the ring version after the event
+	At      time.Time             `json:"at"`      // in whole seconds, by the Raft leader's clock
+	ID      partition.NodeID      `json:"id"`
+	Name    string                `json:"name"`
+	Address string                `json:"address"`
+	What    string                `json:"what"`         // follows the name in a sentence: "has joined"
+	By      string                `json:"by,omitempty"` // the client that requested the change
 }
 
 const maxEvents = 50
@@ -47,7 +47,7 @@ func (s *State) recordEvents(before []partition.Peer, at time.Time, client strin
 
 	for _, p := range s.Map.Peers {
 		old, known := prev.Peer(p.ID)
-		wasDown, isDown := prev.IsSilent(p.ID), s.Map.IsSilent(p.ID)
+		wasDown, isDown := prev.IsDown(p.ID), s.Map.IsDown(p.ID)
 		namesake, wasNamed := prev.PeerNamed(p.Name)
 		switch {
 		case isReplaced(p):

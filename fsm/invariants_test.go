@@ -81,11 +81,11 @@ func (h *history) draw(by *partition.NodeID) command {
 	case 16:
 		return &CancelLeave{h.node("id")}
 	case 14:
-		return &closeTimestamp{partition.Stamp(rapid.IntRange(0, 99).Draw(h.T, "stamp"))}
+		return &closeTimestamp{partition.Timestamp(rapid.IntRange(0, 99).Draw(h.T, "stamp"))}
 	case 0, 1, 2:
 		id := h.node("id")
 		return &AddPeer{
-			ID: id, JoinID: rapid.Uint64Range(1, 12).Draw(h.T, "join"), Stamp: partition.Stamp(rapid.IntRange(0, 99).Draw(h.T, "stamp")),
+			ID: id, JoinID: rapid.Uint64Range(1, 12).Draw(h.T, "join"), Timestamp: partition.Timestamp(rapid.IntRange(0, 99).Draw(h.T, "stamp")),
 			Name: fmt.Sprint("n", h.node("name")), Address: fmt.Sprint("h", h.node("address"), ":1"),
 			Level: h.level(), Zone: h.zone(), Weight: h.weight(),
 		}
@@ -115,8 +115,8 @@ func (h *history) draw(by *partition.NodeID) command {
 func (h *history) drawChanges(by *partition.NodeID) command {
 	c := &changeReplicas{}
 	for range rapid.IntRange(1, 4).Draw(h.T, "changes") {
-		p := partition.ID(rapid.IntRange(0, len(h.a.Map.Table)-1).Draw(h.T, "partition"))
-		row := &h.a.Map.Table[p]
+		p := partition.ID(rapid.IntRange(0, len(h.a.Map.Rows)-1).Draw(h.T, "partition"))
+		row := &h.a.Map.Rows[p]
 		ch := partition.Change{Partition: p, Epoch: row.Epoch, Primary: row.Primary, Decline: rapid.Bool().Draw(h.T, "declines")}
 
 		switch rapid.IntRange(0, 9).Draw(h.T, "change") {
@@ -187,12 +187,12 @@ func checkState(t rapid.TB, s *State) {
 	for _, p := range m.Peers {
 		last, ok := s.Last[p.ID]
 		if !ok || s.isGone(p.ID) || last.Incarnation > p.Incarnation && last.Result != ErrOldRelease ||
-			p.State == partition.Leaving && !m.HasCopies(p.ID) || (p.Silent || p.Scratch) && p.State != partition.Leaving {
+			p.State == partition.Leaving && !m.HasReplicas(p.ID) || (p.MarkedDown || p.Scratch) && p.State != partition.Leaving {
 			t.Fatalf("peer %+v, last command %+v, gone %v", p, last, s.Gone)
 		}
 	}
 
-	for i, row := range m.Table {
+	for i, row := range m.Rows {
 		valid := row.MinInSync >= 1 && row.MinInSync <= MinInSync(m) &&
 			slices.Contains(row.InSync, row.Primary) && slices.IsSorted(row.InSync) &&
 			uint64(row.Term) <= uint64(row.Epoch) && uint64(row.Epoch) <= uint64(m.Version)
@@ -230,7 +230,7 @@ func checkStep(h *history, prev, next *State, by header, c command, result Refus
 		return
 	}
 
-	if result != 0 || !isPeer || !by.after(last) || next.Map.Version != prev.Map.Version+1 || next.Map.Stamp < prev.Map.Stamp {
+	if result != 0 || !isPeer || !by.after(last) || next.Map.Version != prev.Map.Version+1 || next.Map.Timestamp < prev.Map.Timestamp {
 		h.Fatalf("%T, %v: version %d after %d", c, result, next.Map.Version, prev.Map.Version)
 	}
 	if prev.Map.HasZones() && !next.Map.HasZones() {
@@ -243,11 +243,11 @@ func checkStep(h *history, prev, next *State, by header, c command, result Refus
 		}
 	}
 
-	for i := range next.Map.Table {
+	for i := range next.Map.Rows {
 		if prev.Map.Level >= partition.CopiesLevel {
 			checkCopiesKept(h, prev.Map, i, c)
 		}
-		if prev, next := &prev.Map.Table[i], &next.Map.Table[i]; prev.LostAt() != next.LostAt() {
+		if prev, next := &prev.Map.Rows[i], &next.Map.Rows[i]; prev.LostAt() != next.LostAt() {
 			checkRestartedRow(h, partition.ID(i), prev, c)
 		} else {
 			checkRowStep(h, prev, next, h.a.Map, by, c)
@@ -257,10 +257,10 @@ func checkStep(h *history, prev, next *State, by header, c command, result Refus
 
 // checkCopiesKept checks P25: a row stops listing a replica only while two others are in sync and up, if two are wanted.
 func checkCopiesKept(h *history, before *partition.Map, i int, c command) {
-	m, prev, next := h.a.Map, &before.Table[i], &h.a.Map.Table[i]
-	up := len(slices.DeleteFunc(slices.Clone(next.InSync), m.IsSilent))
+	m, prev, next := h.a.Map, &before.Rows[i], &h.a.Map.Rows[i]
+	up := len(slices.DeleteFunc(slices.Clone(next.InSync), m.IsDown))
 	for _, id := range slices.Concat(prev.InSync, prev.Former) {
-		if next.HasData(id) || up >= min(2, m.WantedCopies()) {
+		if next.HasData(id) || up >= min(2, m.WantedReplicas()) {
 			continue
 		}
 
@@ -294,7 +294,7 @@ func leavesAsScratch(c command, p partition.Peer) bool {
 // checkRestartedRow checks a partition that lost data: an operator gave it up, and it is empty only if it had no
 // former replica.
 func checkRestartedRow(h *history, id partition.ID, prev *partition.Row, c command) {
-	m, row := h.a.Map, &h.a.Map.Table[id]
+	m, row := h.a.Map, &h.a.Map.Rows[id]
 	v := uint64(m.Version)
 	at, _ := m.Peer(row.Primary)
 	f, ok := c.(*ForgetPeer)
@@ -346,12 +346,12 @@ func checkRowStep(h *history, prev, next *partition.Row, m *partition.Map, by he
 	}
 
 	_, configures := c.(*ChangeSettings)
-	isComplete := (moved || configures) && len(next.InSync) >= m.WantedCopies()
+	isComplete := (moved || configures) && len(next.InSync) >= m.WantedReplicas()
 	hasSecondCopy := m.Level >= partition.CopiesLevel && len(next.InSync) >= 2
 	if next.MinInSync > prev.MinInSync && !isComplete && !(hasSecondCopy && next.MinInSync == 2) {
 		valid = false
 	}
-	if hasSecondCopy && m.WantedCopies() >= 3 && next.MinInSync < 2 {
+	if hasSecondCopy && m.WantedReplicas() >= 3 && next.MinInSync < 2 {
 		valid = false
 	}
 	if next.MinInSync < prev.MinInSync && next.MinInSync != MinInSync(m) {

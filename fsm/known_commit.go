@@ -19,7 +19,7 @@ import (
 // Config.AppliedVersion, and the first map that lists this node, because a leader replicates only to nodes in its map.
 type knownCommit struct {
 	self           partition.NodeID
-	appliedVersion partition.Version
+	appliedVersion partition.RingVersion
 
 	digest *digest // nil if no map qualifies
 }

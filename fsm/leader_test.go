@@ -22,10 +22,10 @@ func TestSevenNodesConvergeWithFiveVoters(t *testing.T) {
 		c.settle()
 		c.requireConverged()
 		m := c.up[7].Map()
-		if len(m.Peers) != 7 || m.WantedCopies() != 3 {
+		if len(m.Peers) != 7 || m.WantedReplicas() != 3 {
 			t.Fatalf("%+v", m.Peers)
 		}
-		for i, row := range m.Table {
+		for i, row := range m.Rows {
 			if row.MinInSync != 2 || len(row.InSync) != 3 {
 				t.Fatalf("partition %d: %+v", i, row)
 			}
@@ -64,7 +64,7 @@ func TestLeavingLeaderIsRemovedOnceItsReplicasHaveMoved(t *testing.T) {
 		c.stop(id)
 		c.requireConverged()
 		for _, r := range c.up {
-			if r.Map().HasCopies(id) || len(r.Map().Peers) != 3 {
+			if r.Map().HasReplicas(id) || len(r.Map().Peers) != 3 {
 				t.Fatalf("%+v", r.Map().Peers)
 			}
 		}
@@ -100,7 +100,7 @@ func TestNodesLeaveUntilOneIsLeft(t *testing.T) {
 			t.Fatalf("the last one: %v", err)
 		}
 
-		for i, row := range last.Map().Table {
+		for i, row := range last.Map().Rows {
 			if row.MinInSync != 1 || len(row.InSync) != 1 || len(row.Target) != 1 {
 				t.Fatalf("partition %d: %+v", i, row)
 			}
@@ -244,7 +244,7 @@ func TestFollowersLearnCommitIndexAtOnce(t *testing.T) {
 				proposals.Go(func() {
 					for range round % 4 {
 						// An invalid change takes a log entry like any other.
-						if err := r.ChangeCopies(c.ctx(time.Second), []partition.Change{{Primary: 1}}); err != nil {
+						if err := r.ChangeReplicas(c.ctx(time.Second), []partition.Change{{Primary: 1}}); err != nil {
 							t.Errorf("round %d: %v", round, err)
 						}
 					}

@@ -125,7 +125,7 @@ func convertSnapshot(dir string, log, dst *raftfix.Store) error {
 	return nil
 }
 
-// checkGap returns ErrDamaged if Raft entries are missing. The snapshot in use ends at index upto, and the log must
+// checkGap returns ErrCorrupt if Raft entries are missing. The snapshot in use ends at index upto, and the log must
 // continue from there without a gap. Together they must reach index newest, the end of the newest snapshot, which may
 // itself be unreadable.
 func checkGap(log *raftfix.Store, upto, newest uint64) error {
@@ -136,7 +136,7 @@ func checkGap(log *raftfix.Store, upto, newest uint64) error {
 	last, err := log.LastIndex()
 	if err == nil && (first > upto+1 || max(last, upto) < newest) {
 		err = fmt.Errorf("%w (the log has entries %d to %d, but the newest readable snapshot ends at entry %d)",
-			ErrDamaged, first, last, upto)
+			ErrCorrupt, first, last, upto)
 	}
 	return err
 }

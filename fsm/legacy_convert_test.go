@@ -41,9 +41,9 @@ func TestLegacyConversionRefusesLogGap(t *testing.T) {
 		"that is complete":                   {2, 0, false, nil},
 		"without what the snapshots have":    {2, 2, false, nil},
 		"with a damaged snapshot":            {2, 1, true, nil},
-		"with a damaged snapshot, and a gap": {2, 2, true, ErrDamaged},
+		"with a damaged snapshot, and a gap": {2, 2, true, ErrCorrupt},
 		"with a damaged snapshot only":       {1, 0, true, nil},
-		"with a gap before its log":          {0, 1, false, ErrDamaged},
+		"with a gap before its log":          {0, 1, false, ErrCorrupt},
 	} {
 		dir := filepath.Join(harness.Unpack(t, "../tests/testdata/e3f02f1.tar.gz"), "alone", "raft-1")
 		newest := ""

@@ -219,7 +219,7 @@ func TestResentCommandIsAppendedOnce(t *testing.T) {
 		before := leader.raft.LastIndex()
 		commitTime.Store(int64(5 * resendInterval / 2))
 
-		err := follower.CloseStamp(c.ctx(time.Minute), follower.Map().Stamp+1)
+		err := follower.CloseTimestamp(c.ctx(time.Minute), follower.Map().Timestamp+1)
 
 		if entries := leader.raft.LastIndex() - before; err != nil || entries != 1 {
 			t.Errorf("got %d entries and error %v, want one entry", entries, err)
@@ -234,7 +234,7 @@ func TestLeaderLimitsUncommittedEntriesWhileFollowerDiskHangs(t *testing.T) {
 		commitTime.Store(int64(time.Minute))
 
 		for range 2 * trailingLogs {
-			leader.CloseStamp(c.ctx(100*time.Millisecond), leader.Map().Stamp+1)
+			leader.CloseTimestamp(c.ctx(100*time.Millisecond), leader.Map().Timestamp+1)
 		}
 		commitTime.Store(0)
 

@@ -24,7 +24,7 @@ func TestStandaloneNodeStartsWithoutTimeout(t *testing.T) {
 			if d := time.Since(start); d > 10*time.Millisecond {
 				t.Fatalf("start %d took %v", i, d)
 			}
-			if m := r.Map(); m.Version != partition.Version(1+i) || m.Peers[0].Incarnation != partition.Incarnation(1+i) {
+			if m := r.Map(); m.Version != partition.RingVersion(1+i) || m.Peers[0].Incarnation != partition.Incarnation(1+i) {
 				t.Fatalf("start %d: version %d, %+v", i, m.Version, m.Peers)
 			}
 			c.stop(1)
@@ -61,10 +61,10 @@ func TestClusterRestartLosesNothing(t *testing.T) {
 					}
 				}
 
-				for i, row := range after.Table {
-					prev := before.Table[i]
+				for i, row := range after.Rows {
+					prev := before.Rows[i]
 					up, _ := after.Peer(row.Primary)
-					if row.Primary != prev.Primary || fmt.Sprint(row.InSync) != fmt.Sprint(prev.InSync) || partition.Version(row.Term) != up.UpAt {
+					if row.Primary != prev.Primary || fmt.Sprint(row.InSync) != fmt.Sprint(prev.InSync) || partition.RingVersion(row.Term) != up.UpAt {
 						t.Fatalf("partition %d: %+v was %+v", i, row, prev)
 					}
 				}

@@ -15,7 +15,7 @@ func TestLeaderUnreachableByRPCHandsOver(t *testing.T) {
 		c.callsCut = leader.cfg.Self
 		c.mu.Unlock()
 		other := c.up[leader.cfg.Self%3+1]
-		if err := other.CloseStamp(c.ctx(15*time.Second), other.Map().Stamp+1); err != nil {
+		if err := other.CloseTimestamp(c.ctx(15*time.Second), other.Map().Timestamp+1); err != nil {
 			t.Fatalf("a proposal while only Raft's streams reach the leader: %v", err)
 		}
 		next := c.leader()

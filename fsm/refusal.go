@@ -18,7 +18,7 @@ const (
 	ErrJoined              // too late to abort the join; complete it, or leave
 	ErrNotAlone            // only the last node of a cluster may depart; leave first
 	ErrLastPeer            // no other peer is active; wait until one is
-	ErrLastCopy            // restart the peer so that it can hand the replica over, or give the replica up
+	ErrLastReplica         // restart the peer so that it can hand the replica over, or give the replica up
 	ErrNotDown             // only a peer that is down can be replaced or forgotten; let it leave instead
 	ErrOldRelease
 	ErrNoZone
@@ -41,7 +41,7 @@ var refusals = [...]string{
 	ErrJoined:      "the join has already succeeded",
 	ErrNotAlone:    "the cluster has other peers",
 	ErrLastPeer:    "no other active peer would remain",
-	ErrLastCopy:    "the peer is down, and has the only in-sync replica of a partition",
+	ErrLastReplica: "the peer is down, and has the only in-sync replica of a partition",
 	ErrNotDown:     "the peer is not down",
 	ErrOldRelease:  "the cluster uses features of a newer release: start this node with the same release as the other nodes",
 	ErrNoZone:      "this node has no zone, but every node of the cluster has one: start it with its zone, such as --zone eu-1a",

@@ -44,9 +44,9 @@ func replayFixedLogs(level partition.Level) uint32 {
 			by, c := drawCommand(random, s.Map, zones)
 			fmt.Fprint(sum, uint8(s.apply(header{by, 1, number}, c)), s.Map.Version)
 			for _, p := range s.Map.Peers {
-				fmt.Fprint(sum, p.ID, uint8(p.State), p.Silent, p.Forgotten)
+				fmt.Fprint(sum, p.ID, uint8(p.State), p.MarkedDown, p.Forgotten)
 			}
-			sum.Write(marshal(s.Map.Table))
+			sum.Write(marshal(s.Map.Rows))
 		}
 	}
 	return sum.Sum32()
@@ -86,7 +86,7 @@ func drawCommand(random *rand.Rand, m *partition.Map, zones []string) (partition
 // drawChangesOf lets a node take over some partitions, and move or shrink those for which it is the primary.
 func drawChangesOf(random *rand.Rand, m *partition.Map, by partition.NodeID) command {
 	c := &changeReplicas{}
-	for i, row := range m.Table {
+	for i, row := range m.Rows {
 		ch := partition.Change{Partition: partition.ID(i), Epoch: row.Epoch, Primary: by, Decline: random.IntN(4) == 0}
 		dropped := row.InSync[random.IntN(len(row.InSync))]
 		if by != row.Primary {

@@ -73,7 +73,7 @@ func TestCompactionBoundsLogOfLargeEntries(t *testing.T) {
 		none := make([]partition.Change, 150) // invalid changes, which fill the log like any others
 		proposed, kept := 0, 0
 		for proposed < 3*snapshotThreshold {
-			if err := r.ChangeCopies(c.ctx(time.Second), none); err != nil {
+			if err := r.ChangeReplicas(c.ctx(time.Second), none); err != nil {
 				t.Fatal(err)
 			}
 			var entry raft.Log

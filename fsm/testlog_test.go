@@ -19,9 +19,9 @@ func newTestLog(t testing.TB, q int) *testLog {
 	t.Helper()
 	l := &testLog{t: t, State: &State{}, number: make(map[partition.NodeID]uint64)}
 	if got := l.apply(header{1, 1, 0}, &bootstrap{
-		Cluster:  9,
-		Settings: partition.Settings{Partitions: q, Replicas: 3, Hash: "xxhash64"},
-		Stamp:    3, Name: "n1", Address: "h1:1",
+		Cluster:   9,
+		Settings:  partition.Settings{Partitions: q, Replicas: 3, Hash: "xxhash64"},
+		Timestamp: 3, Name: "n1", Address: "h1:1",
 	}); got != 0 {
 		t.Fatalf("bootstrap: %v", got)
 	}
@@ -31,7 +31,7 @@ func newTestLog(t testing.TB, q int) *testLog {
 // cloneMap returns a copy of the current map.
 func (l *testLog) cloneMap() *partition.Map {
 	m := *l.Map
-	m.Peers, m.Table = slices.Clone(m.Peers), slices.Clone(m.Table)
+	m.Peers, m.Rows = slices.Clone(m.Peers), slices.Clone(m.Rows)
 	return &m
 }
 
@@ -61,7 +61,7 @@ func (l *testLog) join(ids ...partition.NodeID) {
 
 func joiner(id partition.NodeID) *AddPeer {
 	n := string(rune('0' + id))
-	return &AddPeer{ID: id, JoinID: 100 + uint64(id), Stamp: 5, Name: "n" + n, Address: "h" + n + ":1"}
+	return &AddPeer{ID: id, JoinID: 100 + uint64(id), Timestamp: 5, Name: "n" + n, Address: "h" + n + ":1"}
 }
 
 // syncTargets has each primary set its in-sync sets to the target plus itself.
@@ -69,7 +69,7 @@ func (l *testLog) syncTargets() {
 	l.t.Helper()
 	for _, p := range slices.Clone(l.Map.Peers) { // clone, because a leaving peer may be dropped
 		var changes []partition.Change
-		for i, row := range l.Map.Table {
+		for i, row := range l.Map.Rows {
 			if row.Primary != p.ID || slices.Equal(row.InSync, sorted(row.Target)) {
 				continue
 			}
@@ -127,8 +127,8 @@ func newSettledLog(t testing.TB, s shape) *testLog {
 func (l *testLog) settle() {
 	l.t.Helper()
 	l.syncTargets()
-	for i := range l.Map.Table {
-		row := l.Map.Table[i]
+	for i := range l.Map.Rows {
+		row := l.Map.Rows[i]
 		l.mustPropose(row.Primary, &changeReplicas{[]partition.Change{{Partition: partition.ID(i), Epoch: row.Epoch, Primary: row.Target[0], InSync: row.InSync}}})
 	}
 	l.syncTargets()
@@ -139,12 +139,12 @@ func setInSync(l *testLog, id partition.ID, in ...partition.NodeID) {
 	l.t.Helper()
 	set := func(by, primary partition.NodeID, in ...partition.NodeID) {
 		l.mustPropose(by, &changeReplicas{[]partition.Change{{
-			Partition: id, Epoch: l.Map.Table[id].Epoch, Primary: primary, InSync: sorted(in),
+			Partition: id, Epoch: l.Map.Rows[id].Epoch, Primary: primary, InSync: sorted(in),
 		}}})
 	}
 	set(1, 1, append(in, 1)...)
 	set(in[0], in[0], in...)
-	if row := l.Map.Table[id]; row.Primary != in[0] || !slices.Equal(row.InSync, sorted(in)) {
+	if row := l.Map.Rows[id]; row.Primary != in[0] || !slices.Equal(row.InSync, sorted(in)) {
 		l.t.Fatalf("partition %d: %+v", id, row)
 	}
 }

@@ -15,9 +15,9 @@ func failedInTurn(t *testing.T, level partition.Level) *testLog {
 	l.syncTargets()
 	l.join(4)
 	l.mustPropose(4, &ImportDone{})
-	l.Map.Level, l.Map.Table[0].Target = level, []partition.NodeID{1, 2, 3}
+	l.Map.Level, l.Map.Rows[0].Target = level, []partition.NodeID{1, 2, 3}
 	for _, set := range [][]partition.NodeID{{1, 3}, {1}} {
-		l.mustPropose(1, &changeReplicas{[]partition.Change{{Epoch: l.Map.Table[0].Epoch, Primary: 1, InSync: set}}})
+		l.mustPropose(1, &changeReplicas{[]partition.Change{{Epoch: l.Map.Rows[0].Epoch, Primary: 1, InSync: set}}})
 	}
 	l.mustPropose(4, &peerState{1, 1, peerDown})
 	return l
@@ -26,7 +26,7 @@ func failedInTurn(t *testing.T, level partition.Level) *testLog {
 // respondToElection has the primary of partition 0 accept or decline its unclean election.
 func (l *testLog) respondToElection(declines bool) {
 	l.t.Helper()
-	row := l.Map.Table[0]
+	row := l.Map.Rows[0]
 	l.mustPropose(row.Primary, &changeReplicas{[]partition.Change{
 		{Epoch: row.Epoch, Primary: row.Primary, InSync: row.InSync, NewTerm: true, Decline: declines},
 	}})
@@ -34,7 +34,7 @@ func (l *testLog) respondToElection(declines bool) {
 
 func TestUncleanElectionTriesLatestFormerReplicaFirst(t *testing.T) {
 	l := failedInTurn(t, partition.SpreadLevel)
-	row := &l.Map.Table[0]
+	row := &l.Map.Rows[0]
 	l.mustPropose(4, &ForgetPeer{ID: 1, GiveUp: true})
 	for _, want := range []partition.NodeID{3, 2} {
 		if !row.Unclean || row.Primary != want || row.ResetAt != 0 || row.RolledBackAt != l.Map.Version {
@@ -53,7 +53,7 @@ func TestUncleanElectionTriesLatestFormerReplicaFirst(t *testing.T) {
 
 func TestPartitionRestartsEmptyWhenAllFormerReplicasDecline(t *testing.T) {
 	l := failedInTurn(t, partition.SpreadLevel)
-	row := &l.Map.Table[0]
+	row := &l.Map.Rows[0]
 	l.mustPropose(4, &ForgetPeer{ID: 1, GiveUp: true})
 	for tried := 0; row.Unclean && tried < len(l.Map.Peers); tried++ {
 		l.respondToElection(true)
@@ -65,11 +65,11 @@ func TestPartitionRestartsEmptyWhenAllFormerReplicasDecline(t *testing.T) {
 
 func TestFormerReplicasAreClearedWhenInSyncSetIsComplete(t *testing.T) {
 	l := failedInTurn(t, partition.SpreadLevel)
-	if got := l.Map.Table[0].Former; !slices.Equal(got, []partition.NodeID{3, 2}) {
+	if got := l.Map.Rows[0].Former; !slices.Equal(got, []partition.NodeID{3, 2}) {
 		t.Fatalf("the former replicas are %v, want 3 and 2", got)
 	}
-	l.mustPropose(1, &changeReplicas{[]partition.Change{{Epoch: l.Map.Table[0].Epoch, Primary: 1, InSync: []partition.NodeID{1, 2, 4}}}})
-	if got := l.Map.Table[0].Former; got != nil {
+	l.mustPropose(1, &changeReplicas{[]partition.Change{{Epoch: l.Map.Rows[0].Epoch, Primary: 1, InSync: []partition.NodeID{1, 2, 4}}}})
+	if got := l.Map.Rows[0].Former; got != nil {
 		t.Errorf("the former replicas are %v, want none", got)
 	}
 }
@@ -78,7 +78,7 @@ func TestFormerReplicasAreClearedWhenInSyncSetIsComplete(t *testing.T) {
 func TestFormerReplicasAreNotRecordedBeforeUpgrade(t *testing.T) {
 	l := failedInTurn(t, partition.SpreadLevel-1)
 	l.mustPropose(4, &ForgetPeer{ID: 1, GiveUp: true})
-	if row := l.Map.Table[0]; row.Unclean || row.Former != nil || row.GivenUp != 0 || row.ResetAt != l.Map.Version {
+	if row := l.Map.Rows[0]; row.Unclean || row.Former != nil || row.GivenUp != 0 || row.ResetAt != l.Map.Version {
 		t.Errorf("got %+v, want it reset", row)
 	}
 }

@@ -189,7 +189,7 @@ func TestGoClientReadsTLSFilesEveryFiveSeconds(t *testing.T) {
 func sendCheckpoints(ctx context.Context, table *fakeTable) {
 	for notify.Sleep(ctx, time.Second) {
 		select {
-		case table.events <- []partition.Event{{Kind: partition.EventSynced, Checkpoint: partition.Checkpoint{Cluster: 1, Stamp: 1}}}:
+		case table.events <- []partition.Event{{Kind: partition.EventSynced, Checkpoint: partition.Checkpoint{Cluster: 1, Timestamp: 1}}}:
 		case <-ctx.Done():
 		}
 	}

@@ -66,7 +66,7 @@ func replaceC1(mediaType string) string {
 }
 
 // setContentHeaders sets a value's Content-Type, Content-Security-Policy and Last-Modified.
-func setContentHeaders(h http.Header, c partition.Content, stamp partition.Stamp) {
+func setContentHeaders(h http.Header, c partition.Content, stamp partition.Timestamp) {
 	h["Content-Type"] = octetStream
 	if c.MediaType != "" {
 		h["Content-Type"] = []string{c.MediaType}
@@ -81,7 +81,7 @@ func setContentHeaders(h http.Header, c partition.Content, stamp partition.Stamp
 
 // lastModified returns the time of a version. A version may be ahead of the clock, and Last-Modified must not be in
 // the future, so the result is capped at now.
-func lastModified(stamp partition.Stamp) time.Time {
+func lastModified(stamp partition.Timestamp) time.Time {
 	at := time.UnixMicro(int64(stamp))
 	now := time.Now()
 	if at.After(now) {

@@ -44,10 +44,10 @@ func (k *keyHandler) longPoll(w http.ResponseWriter, r *http.Request) *kv.LongPo
 func readWait(noneMatch *etags) partition.Wait {
 	w := partition.Wait{Absent: noneMatch.any}
 	if !noneMatch.given {
-		w.Not = []partition.Stamp{0}
+		w.Not = []partition.Timestamp{0}
 	}
 	for _, number := range noneMatch.list {
-		w.Not = append(w.Not, partition.Stamp(number))
+		w.Not = append(w.Not, partition.Timestamp(number))
 	}
 	return w
 }

@@ -25,7 +25,7 @@ type observation struct {
 	verb     kv.Verb
 	mayWait  bool
 	key      string
-	version  partition.Stamp // see observeWrite
+	version  partition.Timestamp // see observeWrite
 	repeated bool
 	// firstOpKey is the key of the first reported operation of a batch or transaction. If it is nil, finish reports the
 	// request itself as one operation.
@@ -191,7 +191,7 @@ func observeWrite(ctx context.Context, result *kv.WriteResult) {
 	o := ctx.Value(observationKey{}).(*observation)
 	o.repeated = result.Repeated
 	if !result.Failed {
-		o.version = result.Stamp
+		o.version = result.Timestamp
 	}
 }
 
@@ -262,7 +262,7 @@ func (o *observation) describeOp(line *kv.BatchOp, outcome *partition.Outcome, e
 	case !outcome.Existed && (op.Verb == kv.VerbGet || op.Verb == kv.VerbDelete):
 		op.Code = errcode.NotFound
 	case line.Op.Kind != 0:
-		op.Version = outcome.Stamp
+		op.Version = outcome.Timestamp
 	}
 	op.Contended = op.Code == errcode.ConditionFailed
 	return op

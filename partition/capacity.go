@@ -9,9 +9,9 @@ import (
 // partitions.
 func (m *Map) LimitOf(p Peer) int {
 	if p.Limited {
-		return min(p.Limit, len(m.Table))
+		return min(p.Limit, len(m.Rows))
 	}
-	return len(m.Table)
+	return len(m.Rows)
 }
 
 // LacksRoom reports whether a partition's target (its planned replicas) is smaller than the replication factor because
@@ -29,7 +29,7 @@ func (m *Map) IsExpendable(row *Row, node NodeID) bool {
 	if !slices.Contains(row.Former, node) {
 		return false
 	}
-	up := slices.DeleteFunc(slices.Clone(row.InSync), m.IsSilent)
+	up := slices.DeleteFunc(slices.Clone(row.InSync), m.IsDown)
 	zones := m.zones()
 	return len(up) >= 2 && len(zonesOf(up, zones)) >= min(2, len(zonesOf(append(up, node), zones)))
 }
@@ -55,8 +55,8 @@ const Unlimited = math.MaxInt64
 // Replicas that cannot be placed because too few nodes are up do not count, since more space would not help.
 func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 	held := make(map[NodeID]int64)
-	for i := range m.Table {
-		for _, id := range m.Table[i].InSync {
+	for i := range m.Rows {
+		for _, id := range m.Rows[i].InSync {
 			held[id]++
 		}
 	}
@@ -70,7 +70,7 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 	}
 
 	size := (used + replicas - 1) / replicas
-	partitions := int64(len(m.Table))
+	partitions := int64(len(m.Rows))
 	var slots, slotsWithoutBounds int64 // how many replicas the nodes can take
 	for _, id := range eligible(m.Peers) {
 		if slices.Contains(without, id) {
@@ -82,7 +82,7 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 		case known:
 			slots += min(partitions, max(held[id], s.Capacity/size))
 			slotsWithoutBounds += partitions
-		case m.IsSilent(id):
+		case m.IsDown(id):
 			targets := targetsOf(m, id)
 			slots += targets
 			slotsWithoutBounds += targets
@@ -98,8 +98,8 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 
 // targetsOf counts the partitions whose planned replicas (Row.Target) include the node.
 func targetsOf(m *Map, id NodeID) (count int64) {
-	for i := range m.Table {
-		if slices.Contains(m.Table[i].Target, id) {
+	for i := range m.Rows {
+		if slices.Contains(m.Rows[i].Target, id) {
 			count++
 		}
 	}

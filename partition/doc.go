@@ -74,7 +74,7 @@
 //
 // Transactions (package txn):
 //
-//   - operation: the part of a transaction that reads, checks or writes one key (txn.Line).
+//   - operation: the part of a transaction that reads, checks or writes one key (txn.Operation).
 //   - coordinator: the node that received the request. It stores nothing.
 //   - attempt: one try by the coordinator to execute a transaction.
 //   - step: a message of an attempt to a primary.
@@ -157,21 +157,14 @@
 //   - trusted wall clock: the raw wall clock, as far as it is plausible (cmd/internal/clock). Timestamps follow it.
 //   - TTL clock: shared by all nodes through heartbeats, and never goes backwards. Expiry times use it (Time).
 //
-// # Released names
+// # Older words
 //
-// Some exported names, JSON fields and metrics predate these terms, and are kept for compatibility:
+// JSON fields, metrics and stored names cannot change, so some use an older word. So do the Go fields that hold them.
 //
-//	Stamp                       timestamp
-//	Version                     ring version
-//	Map.Table                   the rows of the partition map
-//	Copy, Copies, "copies"      replica
-//	Silent                      down
-//	Damaged, "damaged"          corrupt
-//	health.Degraded             the state of a slow node
-//	Op.KeepEnd, Entry.Ended     "end" is expiry
-//	Entry.Import                keeps an earlier timestamp: also a renewal, an expiry or a resolved intent
-//	Feed                        changefeed; users call it a watch
-//	txn.Line                    operation of a transaction
-//	txn.Look, AtRest            optimistic read of one key; the key has no pending write
-//	replica.Config.WindowBytes  size of the in-memory log tail
+//	"stamp"            timestamp
+//	"version"          ring version, in the map and the status
+//	"table"            the rows of the partition map
+//	"copy", "copies"   replica
+//	"silent"           down
+//	"damaged"          corrupt
 package partition

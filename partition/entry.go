@@ -38,9 +38,9 @@ type Entry struct {
 	LogRecord
 	Value   []byte // EntryPut only
 	Expires Time   // 0 means no expiry
-	// Ended is the expiry of the key's previous value, if known, so that the store can remove that value from its
+	// PreviousExpiry is the expiry of the key's previous value, if known, so that the store can remove that value from its
 	// expiry index. Otherwise a session that is renewed with each request would be indexed a thousand times.
-	Ended Time
+	PreviousExpiry Time
 }
 
 // State returns the state of the key after the entry.
@@ -49,10 +49,10 @@ func (e *Entry) State() KeyState {
 	switch e.Kind {
 	case EntryPut:
 		s.Found = true
-		s.Record = Record{Stamp: e.Stamp, Expires: e.Expires, Value: e.Value}
+		s.Record = Record{Timestamp: e.Timestamp, Expires: e.Expires, Value: e.Value}
 	case EntryTombstone:
 		s.Found = true
-		s.Record = Record{Stamp: e.Stamp, Tombstone: true}
+		s.Record = Record{Timestamp: e.Timestamp, Tombstone: true}
 	}
 	return s
 }
@@ -61,16 +61,16 @@ func (e *Entry) State() KeyState {
 type LogRecord struct {
 	ID   EntryID
 	Kind EntryKind
-	// Import means that the entry reuses an existing timestamp, from another cluster or an earlier write of the same
+	// KeepsTimestamp means that the entry reuses an existing timestamp, from another cluster or an earlier write of the same
 	// value. It does not advance this partition's timestamps.
-	Import bool
+	KeepsTimestamp bool
 	// Existed means that the key had a value before the write, as reported in Outcome.Existed. The response to a retry
-	// is rebuilt from this field, Stamp and Kind.
-	Existed bool
-	Op      OpID  // the operation that made the entry
-	Sum     int64 // the counter's new value after an OpAdd; otherwise 0
-	Stamp   Stamp
-	Key     []byte
+	// is rebuilt from this field, Timestamp and Kind.
+	Existed   bool
+	Op        OpID  // the operation that made the entry
+	Sum       int64 // the counter's new value after an OpAdd; otherwise 0
+	Timestamp Timestamp
+	Key       []byte
 }
 
 // EntryOverhead is the number of bytes that Entry.Size counts in addition to the key and the value. The real overhead

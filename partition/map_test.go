@@ -69,7 +69,7 @@ func TestWantedCopiesIgnoresLeavingPeers(t *testing.T) {
 		{[]partition.PeerState{partition.Active, partition.Active, partition.Leaving}, 1, 1},
 	} {
 		m := partition.Map{Settings: partition.Settings{Replicas: x.replicas}, Peers: peers(x.states...)}
-		if got := m.WantedCopies(); got != x.want {
+		if got := m.WantedReplicas(); got != x.want {
 			t.Errorf("peers %v, %d replicas: got %d replicas wanted, want %d", x.states, x.replicas, got, x.want)
 		}
 	}
@@ -117,7 +117,7 @@ func TestMapIsSettledUnlessPeerLeavesOrImportsOrReplicaIsMissing(t *testing.T) {
 		{"a peer is down", func(m *partition.Map) { m.Peers[0].State = partition.Down }, true},
 		{"a peer is leaving", func(m *partition.Map) { m.Peers[0].State = partition.Leaving }, false},
 		{"a peer is importing", func(m *partition.Map) { m.Peers[0].Importing = true }, false},
-		{"a replica is missing", func(m *partition.Map) { m.Table[7].InSync = m.Table[7].InSync[:1] }, false},
+		{"a replica is missing", func(m *partition.Map) { m.Rows[7].InSync = m.Rows[7].InSync[:1] }, false},
 	} {
 		m := settled()
 		x.change(m)
@@ -131,12 +131,12 @@ func TestMapIsSettledUnlessPeerLeavesOrImportsOrReplicaIsMissing(t *testing.T) {
 }
 
 func TestNodeHasReplicasIfInAnyInSyncSetOrTarget(t *testing.T) {
-	m := partition.Map{Table: []partition.Row{
+	m := partition.Map{Rows: []partition.Row{
 		{InSync: []partition.NodeID{1}, Target: []partition.NodeID{1}},
 		{InSync: []partition.NodeID{2}, Target: []partition.NodeID{3}},
 	}}
 	for id, want := range map[partition.NodeID]bool{1: true, 2: true, 3: true, 4: false} {
-		if got := m.HasCopies(id); got != want {
+		if got := m.HasReplicas(id); got != want {
 			t.Errorf("node %v: got %v, want %v", id, got, want)
 		}
 	}
@@ -144,7 +144,7 @@ func TestNodeHasReplicasIfInAnyInSyncSetOrTarget(t *testing.T) {
 
 func TestMapJSONRoundTrip(t *testing.T) {
 	w := shape{nodes: 4, partitions: 8, replicas: 3}.settled()
-	w.Cluster, w.Version, w.Stamp, w.Departing = 1<<63, 7, 1<<60, 1<<62
+	w.Cluster, w.Version, w.Timestamp, w.Departing = 1<<63, 7, 1<<60, 1<<62
 	for i := range w.Peers {
 		w.Peers[i].State = partition.PeerState(i) // each once
 	}

@@ -17,10 +17,10 @@ func TestConditionMatchesOnKeyPresenceAndTimestamp(t *testing.T) {
 		{partition.Condition{}, true, true, true, true},
 		{partition.Condition{IfAbsent: true}, false, true, false, false},
 		{partition.Condition{IfPresent: true}, false, false, true, true},
-		{partition.Condition{IfStamp: []partition.Stamp{stamp}}, false, false, true, false},
-		{partition.Condition{IfStamp: []partition.Stamp{1, stamp}}, false, false, true, false},
-		{partition.Condition{IfStamp: []partition.Stamp{}}, false, false, false, false},
-		{partition.Condition{IfPresent: true, IfStamp: []partition.Stamp{stamp}}, false, false, true, false},
+		{partition.Condition{IfTimestamp: []partition.Timestamp{stamp}}, false, false, true, false},
+		{partition.Condition{IfTimestamp: []partition.Timestamp{1, stamp}}, false, false, true, false},
+		{partition.Condition{IfTimestamp: []partition.Timestamp{}}, false, false, false, false},
+		{partition.Condition{IfPresent: true, IfTimestamp: []partition.Timestamp{stamp}}, false, false, true, false},
 		{partition.Condition{IfAbsent: true, IfPresent: true}, false, false, false, false},
 	} {
 		name := fmt.Sprintf("%+v", x.condition)
@@ -31,7 +31,7 @@ func TestConditionMatchesOnKeyPresenceAndTimestamp(t *testing.T) {
 		for _, key := range []struct {
 			name  string
 			found bool
-			stamp partition.Stamp
+			stamp partition.Timestamp
 			want  bool
 		}{
 			{"no value", false, 0, x.absent},

@@ -47,10 +47,10 @@ type Peer struct {
 	State       PeerState   `json:"state"`
 	Importing   bool        `json:"importing,omitempty"` // the data that it joined with is still being imported
 	JoinID      uint64      `json:"join_id,omitempty"`   // ID of the join that added the peer; 0 for the first peer
-	UpAt        Version     `json:"up_at"`               // ring version of its last start ("peer up", AddPeer or bootstrap)
-	// Silent marks a Leaving peer as down. If it has the only replica of a partition, the cluster waits until it
+	UpAt        RingVersion `json:"up_at"`               // ring version of its last start ("peer up", AddPeer or bootstrap)
+	// MarkedDown marks a Leaving peer as down. If it has the only replica of a partition, the cluster waits until it
 	// returns or an operator gives the data up.
-	Silent bool `json:"silent,omitempty"`
+	MarkedDown bool `json:"silent,omitempty"`
 	// Zone is the peer's failure domain, such as a rack or a data centre; "" if it has reported none.
 	Zone string `json:"zone,omitempty"`
 	// Weight is the peer's share of replicas and primaries, relative to the other peers. Zero means the default weight

@@ -29,7 +29,7 @@ type shape struct{ nodes, partitions, replicas int }
 func newTestMap(s shape) *testMap {
 	w := &testMap{Map: partition.Map{
 		Settings: partition.Settings{Partitions: s.partitions, Replicas: s.replicas, Hash: "xxhash64"},
-		Table:    make([]partition.Row, s.partitions),
+		Rows:     make([]partition.Row, s.partitions),
 	}}
 	for range s.nodes {
 		w.join()
@@ -59,14 +59,14 @@ func (w *testMap) set(id partition.NodeID, s partition.PeerState) {
 // plan replaces the targets by those of a new plan.
 func (w *testMap) plan() {
 	for p, target := range partition.Plan(&w.Map) {
-		w.Table[p].Target = target
+		w.Rows[p].Target = target
 	}
 }
 
 // settle brings the partitions that f picks to their targets.
 func (w *testMap) settle(f func(p int) bool) {
-	for p := range w.Table {
-		if row := &w.Table[p]; f(p) && len(row.Target) > 0 {
+	for p := range w.Rows {
+		if row := &w.Rows[p]; f(p) && len(row.Target) > 0 {
 			row.InSync = slices.Sorted(slices.Values(row.Target))
 			row.Primary = row.Target[0]
 		}
@@ -77,9 +77,9 @@ func every(int) bool { return true }
 
 // targets returns a copy of the list of targets.
 func (w *testMap) targets() [][]partition.NodeID {
-	targets := make([][]partition.NodeID, len(w.Table))
-	for p := range w.Table {
-		targets[p] = w.Table[p].Target
+	targets := make([][]partition.NodeID, len(w.Rows))
+	for p := range w.Rows {
+		targets[p] = w.Rows[p].Target
 	}
 	return targets
 }
@@ -125,7 +125,7 @@ func (w *testMap) checkBalance(t failer) {
 		of    string
 		by    map[partition.NodeID]int
 		total int
-	}{{"replicas", replicas, len(w.Table) * wanted}, {"primaries", primaries, len(w.Table)}} {
+	}{{"replicas", replicas, len(w.Rows) * wanted}, {"primaries", primaries, len(w.Rows)}} {
 		sum, floor := 0, count.total/len(nodes)
 		for _, id := range nodes {
 			n := count.by[id]
@@ -214,8 +214,8 @@ func drawTestMap(t *rapid.T, maxNodes, maxPartitions int) *testMap {
 		return ids
 	}
 
-	for p := range w.Table {
-		row := &w.Table[p]
+	for p := range w.Rows {
+		row := &w.Rows[p]
 		row.Target = set("replicas wanted")
 		row.InSync = sorted(set("replicas in sync"))
 		if len(row.InSync) > 0 {

@@ -34,8 +34,8 @@ func TestPlanRespectsReplicaLimits(t *testing.T) {
 func (w *testMap) checkLimits(t failer) {
 	t.Helper()
 	replicas, _ := w.load()
-	for p := range w.Table {
-		row := &w.Table[p]
+	for p := range w.Rows {
+		row := &w.Rows[p]
 		existing, isAbove := 0, false
 		for _, id := range w.eligible() {
 			if row.HasData(id) {
@@ -71,11 +71,11 @@ func TestPlanRepairsPartitionsWithFewestReplicasFirst(t *testing.T) {
 	w.plan()
 	w.checkStable(t)
 	lacking := 0
-	for p := range w.Table {
-		if len(w.Table[p].Target) < 2 {
-			t.Errorf("partition %d has the target %v", p, w.Table[p].Target)
+	for p := range w.Rows {
+		if len(w.Rows[p].Target) < 2 {
+			t.Errorf("partition %d has the target %v", p, w.Rows[p].Target)
 		}
-		if w.LacksRoom(&w.Table[p]) {
+		if w.LacksRoom(&w.Rows[p]) {
 			lacking++
 		}
 	}

@@ -22,10 +22,10 @@ func afterTwoLosses(zones string, weights ...int) *testMap {
 
 	w.set(w.Peers[0].ID, partition.Replaced)
 	w.set(w.Peers[1].ID, partition.Replaced)
-	for p := range w.Table {
-		row := &w.Table[p]
+	for p := range w.Rows {
+		row := &w.Rows[p]
 		row.MinInSync = 2
-		row.InSync = slices.DeleteFunc(row.InSync, w.IsSilent)
+		row.InSync = slices.DeleteFunc(row.InSync, w.IsDown)
 		row.Primary = row.InSync[0]
 	}
 	return w
@@ -46,7 +46,7 @@ func firstReplicas(row *partition.Row, target []partition.NodeID) []partition.No
 func (w *testMap) highestFirstLoad(targets [][]partition.NodeID) (highest float64) {
 	loads := make(map[partition.NodeID]float64)
 	for p, target := range targets {
-		for _, id := range firstReplicas(&w.Table[p], target) {
+		for _, id := range firstReplicas(&w.Rows[p], target) {
 			peer, _ := w.Peer(id)
 			loads[id] += 1 / float64(peer.Shares())
 			highest = max(highest, loads[id])
@@ -83,7 +83,7 @@ func TestPlanEvensOutFirstReceivers(t *testing.T) {
 			w.Level = partition.CopiesLevel
 			w.plan()
 
-			for p, row := range w.Table {
+			for p, row := range w.Rows {
 				was := unordered[p]
 				if row.Target[0] != was[0] || !slices.Equal(slices.Sorted(slices.Values(row.Target)), slices.Sorted(slices.Values(was))) {
 					t.Errorf("partition %d: the target is %v, want the nodes and the primary of %v", p, row.Target, was)
@@ -113,7 +113,7 @@ func TestPlanPutsNoDownNodeFirst(t *testing.T) {
 		unordered := partition.Plan(&w.Map)
 		w.Level = partition.CopiesLevel
 		for p, target := range partition.Plan(&w.Map) {
-			if row := &w.Table[p]; slices.Contains(firstReplicas(row, target), id) && !slices.Contains(firstReplicas(row, unordered[p]), id) {
+			if row := &w.Rows[p]; slices.Contains(firstReplicas(row, target), id) && !slices.Contains(firstReplicas(row, unordered[p]), id) {
 				t.Fatalf("partition %d: %v puts node %v first, which is down", p, target, id)
 			}
 		}

@@ -25,7 +25,7 @@ func TestPlanMovesFewestReplicas(t *testing.T) {
 			if got, want := moved(before, after), fewestMoves(nodes, w.wanted(), before); got != want {
 				t.Fatalf("moved %d replicas, want %d\nnodes  %v\nbefore %v\nafter  %v", got, want, nodes, before, after)
 			}
-			got, want := handovers(w.Table, before, after), fewestHandovers(nodes, w.Table, before, after)
+			got, want := handovers(w.Rows, before, after), fewestHandovers(nodes, w.Rows, before, after)
 			if got != want {
 				t.Fatalf("%d handovers, want %d\nnodes  %v\nbefore %v\nafter  %v", got, want, nodes, before, after)
 			}
@@ -90,8 +90,8 @@ func TestPlanIsIdempotent(t *testing.T) {
 		}
 		w.plan()
 		for p, again := range partition.Plan(&w.Map) {
-			if &again[0] != &w.Table[p].Target[0] {
-				t.Fatalf("partition %d: got a new target %v beside %v, want the same slice", p, again, w.Table[p].Target)
+			if &again[0] != &w.Rows[p].Target[0] {
+				t.Fatalf("partition %d: got a new target %v beside %v, want the same slice", p, again, w.Rows[p].Target)
 			}
 		}
 	})
@@ -105,10 +105,10 @@ func TestPlanToleratesMalformedRows(t *testing.T) {
 			w.drawZones(t, 5)
 		}
 		ids := rapid.SliceOfN(rapid.SampledFrom(append(w.eligible(), 0, 1, 2)), 0, 9)
-		for p := range w.Table {
-			w.Table[p].Target = ids.Draw(t, "target")
-			w.Table[p].InSync = ids.Draw(t, "in-sync set")
-			w.Table[p].Primary = partition.NodeID(rapid.Uint64Range(0, 2).Draw(t, "primary"))
+		for p := range w.Rows {
+			w.Rows[p].Target = ids.Draw(t, "target")
+			w.Rows[p].InSync = ids.Draw(t, "in-sync set")
+			w.Rows[p].Primary = partition.NodeID(rapid.Uint64Range(0, 2).Draw(t, "primary"))
 		}
 		w.plan()
 		if zones {
@@ -140,7 +140,7 @@ func TestPlanFindsAugmentingPaths(t *testing.T) {
 				w.Peers = append(w.Peers, partition.Peer{ID: id})
 			}
 			for _, target := range x.before {
-				w.Table = append(w.Table, partition.Row{Target: target})
+				w.Rows = append(w.Rows, partition.Row{Target: target})
 			}
 
 			w.plan()
@@ -170,7 +170,7 @@ func TestPlanUsesOnlyEligiblePeers(t *testing.T) {
 		{"all are leaving", []partition.PeerState{leaving, leaving}, nil},
 	} {
 		t.Run(x.name, func(t *testing.T) {
-			m := &partition.Map{Settings: partition.Settings{Partitions: 1, Replicas: 3}, Table: make([]partition.Row, 1)}
+			m := &partition.Map{Settings: partition.Settings{Partitions: 1, Replicas: 3}, Rows: make([]partition.Row, 1)}
 			for i, s := range x.states {
 				m.Peers = append(m.Peers, partition.Peer{ID: partition.NodeID(i + 1), State: s})
 			}
@@ -189,7 +189,7 @@ func ExamplePlan() {
 	m := &partition.Map{
 		Settings: partition.Settings{Partitions: 4, Replicas: 2},
 		Peers:    []partition.Peer{{ID: a}, {ID: b}, {ID: c}, {ID: d}},
-		Table: []partition.Row{
+		Rows: []partition.Row{
 			{Primary: a, InSync: []partition.NodeID{a, b}, Target: []partition.NodeID{a, b}},
 			{Primary: b, InSync: []partition.NodeID{b, c}, Target: []partition.NodeID{b, c}},
 			{Primary: c, InSync: []partition.NodeID{a, c}, Target: []partition.NodeID{c, a}},
@@ -240,12 +240,12 @@ func TestPlanMovesReplicasOnlyToJoiningNode(t *testing.T) {
 				}
 			}
 
-			if want := w.wanted() * len(w.Table) / len(w.Peers); replicas != want {
+			if want := w.wanted() * len(w.Rows) / len(w.Peers); replicas != want {
 				t.Errorf("joiner got %d replicas, want its share, %d", replicas, want)
 			}
 			// A node that shares no partition with the joiner gives it a role through a third node, which is
 			// one more change.
-			if want := len(w.Table) / len(w.Peers); primaries < want || primaries > want+len(w.Peers)/10 {
+			if want := len(w.Rows) / len(w.Peers); primaries < want || primaries > want+len(w.Peers)/10 {
 				t.Errorf("%d preferred primaries changed, want about the joiner's share, %d", primaries, want)
 			}
 		})
@@ -284,7 +284,7 @@ func TestPlanPromotesInSyncFollowers(t *testing.T) {
 			w.set(w.Peers[1].ID, partition.Leaving)
 			w.plan()
 			fetching := 0
-			for _, row := range w.Table {
+			for _, row := range w.Rows {
 				if !slices.Contains(row.InSync, row.Target[0]) {
 					fetching++
 				}
@@ -321,7 +321,7 @@ func TestPlanGivesReturningNodeItsReplicasBack(t *testing.T) {
 	w.set(node, partition.Active)
 	w.plan()
 	w.checkBalance(t)
-	for p, row := range w.Table {
+	for p, row := range w.Rows {
 		if slices.Contains(row.Target, node) && !slices.Contains(row.InSync, node) {
 			t.Errorf("partition %d: replicas are on %v, got target %v, want %v where it is", p, row.InSync, row.Target, node)
 		}
@@ -338,7 +338,7 @@ func TestPlanRedirectsPendingMovesToJoiningNode(t *testing.T) {
 	w.plan()
 	w.checkBalance(t)
 	fetched := 0
-	for _, row := range w.Table {
+	for _, row := range w.Rows {
 		for _, id := range row.Target {
 			if !slices.Contains(row.InSync, id) {
 				fetched++
@@ -355,8 +355,8 @@ func TestPlanKeepsCurrentPrimary(t *testing.T) {
 	w := shape{nodes: 5, partitions: 1024, replicas: 3}.settled()
 	leaver := w.Peers[2].ID
 	want := map[int]partition.NodeID{}
-	for p := range w.Table {
-		if row := &w.Table[p]; row.Primary == leaver && p%8 == 0 {
+	for p := range w.Rows {
+		if row := &w.Rows[p]; row.Primary == leaver && p%8 == 0 {
 			row.Primary = row.Target[2]
 			want[p] = row.Primary
 		}
@@ -365,7 +365,7 @@ func TestPlanKeepsCurrentPrimary(t *testing.T) {
 	w.plan()
 	w.checkBalance(t)
 	for p, primary := range want {
-		if got := w.Table[p].Target; got[0] != primary {
+		if got := w.Rows[p].Target; got[0] != primary {
 			t.Errorf("partition %d: got target %v, want %v first, which serves it", p, got, primary)
 		}
 	}
@@ -389,7 +389,7 @@ func TestEveryPairOfNodesSharesSimilarNumberOfPartitions(t *testing.T) {
 		}
 
 		nodes := len(w.Peers)
-		mean := float64(len(w.Table)*3*2) / float64(nodes*(nodes-1))
+		mean := float64(len(w.Rows)*3*2) / float64(nodes*(nodes-1))
 		for _, a := range w.Peers {
 			for _, b := range w.Peers {
 				if n := float64(shared[[2]partition.NodeID{a.ID, b.ID}]); a.ID != b.ID && (n < mean/3 || n > mean*3) {
@@ -479,8 +479,8 @@ func TestPlanNeverChanges(t *testing.T) {
 			w.set(w.Peers[5].ID, partition.Leaving)
 		}, 0xe96b5872d7fffbbc},
 		{"one is replaced after a takeover", func() {
-			for p := range w.Table {
-				w.Table[p].Primary = w.Table[p].InSync[p%3]
+			for p := range w.Rows {
+				w.Rows[p].Primary = w.Rows[p].InSync[p%3]
 			}
 			w.set(w.Peers[3].ID, partition.Replaced)
 		}, 0xfcbfe7b85f2fc000},

@@ -93,7 +93,7 @@ func (p *planner) findClaims(m *Map) {
 	}
 
 	p.uneven = slices.ContainsFunc(p.claims[1:], func(c claim) bool {
-		return c.weight != p.claims[1].weight || c.limit < len(m.Table)
+		return c.weight != p.claims[1].weight || c.limit < len(m.Rows)
 	})
 }
 

@@ -21,7 +21,7 @@ func (w *testMap) drawWeights(t *rapid.T) {
 func (w *testMap) drawLimits(t *rapid.T) {
 	for i := range w.Peers {
 		w.Peers[i].Limited = rapid.Bool().Draw(t, "limited")
-		w.Peers[i].Limit = len(w.Table) * rapid.IntRange(0, 10).Draw(t, "tenths") / 10
+		w.Peers[i].Limit = len(w.Rows) * rapid.IntRange(0, 10).Draw(t, "tenths") / 10
 	}
 }
 
@@ -35,7 +35,7 @@ func (w *testMap) hasCapacity() bool {
 	for _, id := range w.eligible() {
 		slots += w.limit(id)
 	}
-	return slots >= len(w.Table)*w.wanted()
+	return slots >= len(w.Rows)*w.wanted()
 }
 
 // load counts the replicas and the primaries of each node in the targets.
@@ -92,7 +92,7 @@ func (w *testMap) checkComplete(t failer) {
 func (w *testMap) checkStable(t failer) {
 	t.Helper()
 	if n := moved(w.targets(), partition.Plan(&w.Map)); n > 0 {
-		t.Fatalf("a second plan moves %d replicas\npeers %+v\nfrom %v\nto   %v", n, w.Peers, w.Table, partition.Plan(&w.Map))
+		t.Fatalf("a second plan moves %d replicas\npeers %+v\nfrom %v\nto   %v", n, w.Peers, w.Rows, partition.Plan(&w.Map))
 	}
 }
 
@@ -110,8 +110,8 @@ func TestPlacementFollowsNodeWeightsAfterRandomClusterChanges(t *testing.T) {
 			w.plan()
 			w.checkComplete(t)
 			replicas, primaries := w.load()
-			checkShares(t, "replicas", replicas, w.fair(len(w.Table)*w.wanted(), w.eligible(), w.limit))
-			if want := w.fair(len(w.Table), w.eligible(), w.limit); slices.Min(slices.Collect(maps.Values(want))) >= 4 {
+			checkShares(t, "replicas", replicas, w.fair(len(w.Rows)*w.wanted(), w.eligible(), w.limit))
+			if want := w.fair(len(w.Rows), w.eligible(), w.limit); slices.Min(slices.Collect(maps.Values(want))) >= 4 {
 				checkShares(t, "primaries", primaries, want) // nodes with hardly any replicas may prevent it
 			}
 			w.checkStable(t)
@@ -165,7 +165,7 @@ func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 			w.checkComplete(t)
 			w.checkStable(t)
 			replicas, _ := w.load()
-			even := w.fair(len(w.Table)*w.wanted(), w.eligible(), w.limit)
+			even := w.fair(len(w.Rows)*w.wanted(), w.eligible(), w.limit)
 			maxReplicas := func(id partition.NodeID) int {
 				return min(w.limit(id), max(int(2*even[id]+1e-5), int(math.Ceil(even[id]-1e-5))))
 			}
@@ -205,7 +205,7 @@ func TestPlanForLowerReplicationFactorMovesAlmostNothing(t *testing.T) {
 			before := w.targets()
 			w.plan()
 			w.checkBalance(t)
-			if n := moved(before, w.targets()); n > 0 && zones == nil || n > len(w.Table)/100 {
+			if n := moved(before, w.targets()); n > 0 && zones == nil || n > len(w.Rows)/100 {
 				t.Errorf("zones %v, %d replicas: %d are copied", zones, w.Settings.Replicas, n)
 			}
 			w.settle(every)

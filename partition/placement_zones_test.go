@@ -56,8 +56,8 @@ func (w *testMap) crowding(targets ...[]partition.NodeID) int {
 
 // maxReplicas returns how many replicas a node may have: twice its even share.
 func (w *testMap) maxReplicas() int {
-	nodes, total := len(w.eligible()), len(w.Table)*w.wanted()
-	return min(len(w.Table), max(2*total/nodes, (total+nodes-1)/nodes))
+	nodes, total := len(w.eligible()), len(w.Rows)*w.wanted()
+	return min(len(w.Rows), max(2*total/nodes, (total+nodes-1)/nodes))
 }
 
 // minCrowding returns the lowest crowding that any plan can have. It gives out one replica after the other,
@@ -65,14 +65,14 @@ func (w *testMap) maxReplicas() int {
 func (w *testMap) minCrowding() int {
 	zones, replicas, pairs := w.zones(w.eligible()), map[string]int{}, 0
 	names := slices.Sorted(maps.Keys(zones))
-	for range len(w.Table) * w.wanted() {
+	for range len(w.Rows) * w.wanted() {
 		best := ""
 		for _, z := range names {
-			if replicas[z] < zones[z]*w.maxReplicas() && (best == "" || replicas[z]/len(w.Table) < replicas[best]/len(w.Table)) {
+			if replicas[z] < zones[z]*w.maxReplicas() && (best == "" || replicas[z]/len(w.Rows) < replicas[best]/len(w.Rows)) {
 				best = z
 			}
 		}
-		pairs += replicas[best] / len(w.Table)
+		pairs += replicas[best] / len(w.Rows)
 		replicas[best]++
 	}
 	return pairs
@@ -112,7 +112,7 @@ func (w *testMap) checkZones(t failer) {
 			t.Fatalf("zone %s has nodes with %d and %d replicas, want equally many", p.Zone, lowest[p.Zone], highest[p.Zone])
 		}
 
-		share := len(w.Table) / len(w.eligible())
+		share := len(w.Rows) / len(w.eligible())
 		if share >= 16 && (primaries[id] < share || primaries[id] > share+1) { // few partitions may not allow it
 			t.Fatalf("node %v has %d primaries, want %d or one more", id, primaries[id], share)
 		}
@@ -158,8 +158,8 @@ func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 			t.Fatalf("a plan with the cost %d, want %d\npeers  %v\nbefore %v\nafter  %v", got, want, w.Peers, before, after)
 		}
 
-		got = handovers(w.Table, before, after)
-		if want := fewestHandovers(nodes, w.Table, before, after); want >= 0 && got != want {
+		got = handovers(w.Rows, before, after)
+		if want := fewestHandovers(nodes, w.Rows, before, after); want >= 0 && got != want {
 			t.Fatalf("%d handovers, want %d\npeers  %v\nbefore %v\nafter  %v", got, want, w.Peers, before, after)
 		}
 	})
@@ -329,7 +329,7 @@ func TestPlanAssignsAllPrimariesWhenBalanceIsImpossible(t *testing.T) {
 	w.setZones(1, 9)
 
 	others := 0
-	for p := range w.Table {
+	for p := range w.Rows {
 		nodes := []int{1, 2, 3}
 		if p >= 8 {
 			nodes = []int{4 + others%6, 4 + (others+1)%6, 4 + (others+2)%6}
@@ -340,7 +340,7 @@ func TestPlanAssignsAllPrimariesWhenBalanceIsImpossible(t *testing.T) {
 			others--
 		}
 		for _, n := range nodes {
-			w.Table[p].Target = append(w.Table[p].Target, w.Peers[n].ID)
+			w.Rows[p].Target = append(w.Rows[p].Target, w.Peers[n].ID)
 		}
 	}
 

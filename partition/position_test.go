@@ -92,11 +92,11 @@ func TestPositionReturnsOnlyRetainedEntryIDsAfterTruncation(t *testing.T) {
 // Positions share Terms. So extending one must not change another.
 func TestPositionExtendDoesNotAliasTerms(t *testing.T) {
 	p := partition.Position{LogStart: 1}
-	p.Extend(&partition.LogRecord{ID: partition.EntryID{Term: 1, Seq: 1}, Stamp: 5})
+	p.Extend(&partition.LogRecord{ID: partition.EntryID{Term: 1, Seq: 1}, Timestamp: 5})
 	q, r := p, p
-	q.Extend(&partition.LogRecord{ID: partition.EntryID{Term: 2, Seq: 2}, Stamp: 9, Import: true})
-	r.Extend(&partition.LogRecord{ID: partition.EntryID{Term: 3, Seq: 2}, Stamp: 7})
-	if len(p.Terms) != 1 || q.TermAt(2).Term != 2 || r.TermAt(2).Term != 3 || q.Stamp != 5 || r.Stamp != 7 {
+	q.Extend(&partition.LogRecord{ID: partition.EntryID{Term: 2, Seq: 2}, Timestamp: 9, KeepsTimestamp: true})
+	r.Extend(&partition.LogRecord{ID: partition.EntryID{Term: 3, Seq: 2}, Timestamp: 7})
+	if len(p.Terms) != 1 || q.TermAt(2).Term != 2 || r.TermAt(2).Term != 3 || q.Timestamp != 5 || r.Timestamp != 7 {
 		t.Errorf("got %+v, %+v, %+v", p, q, r)
 	}
 	for _, id := range []partition.EntryID{{Term: 3, Seq: 2}, {Term: 3, Seq: 4}, {Term: 2, Seq: 3}} {

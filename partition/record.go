@@ -4,7 +4,7 @@ package partition
 //
 // CONTRIBUTING.md says how to add a field. The roundtrip_test.go files fail for each codec that drops it.
 type Record struct {
-	Stamp     Stamp
+	Timestamp Timestamp
 	Tombstone bool
 	Expires   Time // 0 means no expiry
 	Value     []byte
@@ -23,6 +23,6 @@ type KeyState struct {
 // Origin describes the data that a node brings when it joins a cluster: the node's previous cluster, and its highest
 // timestamp there. Records with later timestamps were written while the node was standalone.
 type Origin struct {
-	Cluster ClusterID
-	Stamp   Stamp
+	Cluster   ClusterID
+	Timestamp Timestamp
 }

@@ -18,7 +18,7 @@ func wholeRecord() partition.Record {
 func TestConvertingLogEntryToKeyStateKeepsEveryRecordField(t *testing.T) {
 	want := wholeRecord()
 	e := partition.Entry{Value: want.Value, Expires: want.Expires}
-	e.Kind, e.Stamp = partition.EntryPut, want.Stamp
+	e.Kind, e.Timestamp = partition.EntryPut, want.Timestamp
 	if got := e.State(); !got.Found || !reflect.DeepEqual(got.Record, want) {
 		t.Errorf("got %+v, want the record %+v", got, want)
 	}
@@ -29,7 +29,7 @@ func TestImportOperationKeepsEveryRecordField(t *testing.T) {
 	want := wholeRecord()
 	want.Expires += now
 	op := partition.ImportOf([]byte("key"), &want, now)
-	got := partition.Record{Stamp: op.Stamp, Expires: now.After(op.TTL), Value: op.Value}
+	got := partition.Record{Timestamp: op.Timestamp, Expires: now.After(op.TTL), Value: op.Value}
 	if op.Kind != partition.OpImport || !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v imports %+v, want %+v", op, got, want)
 	}

@@ -9,7 +9,7 @@ type Wait struct {
 	// stands for no value. So Not = [0] waits for any value, and Not = [1700000000000000] until that version is
 	// replaced or deleted.
 	Absent bool
-	Not    []Stamp
+	Not    []Timestamp
 	// Writes means that the client will write when woken, as when it acquires a lock. Such clients are woken one at
 	// a time, in FIFO order.
 	Writes bool
@@ -22,7 +22,7 @@ type Wait struct {
 }
 
 // Holds reports whether a key with this version ends the wait; 0 stands for no value.
-func (w *Wait) Holds(stamp Stamp) bool {
+func (w *Wait) Holds(stamp Timestamp) bool {
 	if w.Absent {
 		return stamp == 0
 	}

@@ -46,13 +46,13 @@ func (m *Map) UnservedWithout() map[string]int {
 	zones := m.zones()
 	unserved := make(map[string]int)
 	for _, p := range m.Peers {
-		if m.IsSilent(p.ID) {
+		if m.IsDown(p.ID) {
 			delete(zones, p.ID)
 		}
 	}
 
-	for i := range m.Table {
-		if in := zonesOf(m.Table[i].InSync, zones); len(in) == 1 {
+	for i := range m.Rows {
+		if in := zonesOf(m.Rows[i].InSync, zones); len(in) == 1 {
 			unserved[in[0]]++
 		}
 	}
@@ -66,8 +66,8 @@ func (m *Map) LackingZones() int {
 	zones := m.zones()
 	lacking := 0
 	all := len(zonesOf(eligible(m.Peers), zones))
-	for i := range m.Table {
-		if target := m.Table[i].Target; len(zonesOf(target, zones)) < min(len(target), all) {
+	for i := range m.Rows {
+		if target := m.Rows[i].Target; len(zonesOf(target, zones)) < min(len(target), all) {
 			lacking++
 		}
 	}

@@ -11,7 +11,7 @@ func TestMapReportsPartitionsThatDependOnOneZone(t *testing.T) {
 	ids := func(ids ...partition.NodeID) []partition.NodeID { return ids }
 	m := partition.Map{
 		Peers: []partition.Peer{{ID: 1, Zone: "a"}, {ID: 2, Zone: "a"}, {ID: 3, Zone: "b"}, {ID: 4, Zone: "c", State: partition.Down}},
-		Table: []partition.Row{
+		Rows: []partition.Row{
 			{InSync: ids(1, 2), Target: ids(1, 2)},
 			{InSync: ids(1, 3), Target: ids(1, 3)},
 			{InSync: ids(3, 4), Target: ids(3, 4)}, // 4 cannot serve it

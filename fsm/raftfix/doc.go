@@ -2,8 +2,6 @@
 // guarantees. It works around them from outside, in what it passes to Raft: a Store, and a transport that alters RPCs
 // on their way out (transport.go) and in (raft.go).
 //
-// This package is not a public API, and any release may change it.
-//
 // This is the table of the bugs. When upstream fixes one, delete its row, the function that it names and the test. A
 // number is an issue or pull request of hashicorp/raft. We know of none for the other bugs.
 //

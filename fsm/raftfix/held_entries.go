@@ -3,7 +3,7 @@ package raftfix
 import "sync/atomic"
 
 // heldEntries is a range of indexes that the log must contain. bbolt's keys have no checksums, so a corrupt page can
-// make an entry look deleted. The range lets Store report that as ErrDamaged, where Raft would panic. It changes only
+// make an entry look deleted. The range lets Store report that as ErrCorrupt, where Raft would panic. It changes only
 // under Store.writeLock, or in Start.
 type heldEntries struct{ atomic.Pointer[indexSpan] }
 

@@ -47,7 +47,7 @@ type Guard interface {
 
 // Start starts a Raft node from the content of the store. The node's address in the configuration is its conf.LocalID;
 // the stream layer resolves IDs to network addresses, which may change. Closing the stream layer must also close its
-// open streams. ErrDamaged means that the log and the snapshot are inconsistent.
+// open streams. ErrCorrupt means that the log and the snapshot are inconsistent.
 func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.StreamLayer) (*Raft, error) {
 	r, err := load(conf, machine, store, streams)
 	if err != nil {

@@ -89,8 +89,8 @@ func TestStoreDetectsBitFlips(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if err := startOnStore(t, path); !errors.Is(err, ErrDamaged) {
-			t.Errorf("a bit of %q flipped: %v, want %v", text, err, ErrDamaged)
+		if err := startOnStore(t, path); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("a bit of %q flipped: %v, want %v", text, err, ErrCorrupt)
 		}
 	}
 }
@@ -101,8 +101,8 @@ func TestStoreDetectsTruncatedFile(t *testing.T) {
 		if err := os.Truncate(path, size); err != nil {
 			t.Fatal(err)
 		}
-		if err := startOnStore(t, path); !errors.Is(err, ErrDamaged) {
-			t.Errorf("cut to %d bytes: %v, want %v", size, err, ErrDamaged)
+		if err := startOnStore(t, path); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("cut to %d bytes: %v, want %v", size, err, ErrCorrupt)
 		}
 	}
 }
@@ -117,8 +117,8 @@ func TestStoreDetectsGapAfterSnapshot(t *testing.T) {
 	if err := errors.Join(s.DeleteRange(51, 70), s.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if err := startOnStore(t, path); !errors.Is(err, ErrDamaged) {
-		t.Errorf("got %v, want %v", err, ErrDamaged)
+	if err := startOnStore(t, path); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("got %v, want %v", err, ErrCorrupt)
 	}
 }
 

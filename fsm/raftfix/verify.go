@@ -14,7 +14,7 @@ import (
 )
 
 // Verify checks all pages, values and entries of the store's file, which Raft might not read until the next start. It
-// returns ErrDamaged or nil. Unlike Raft's reads it is never fatal, so any goroutine may call it, even after Close.
+// returns ErrCorrupt or nil. Unlike Raft's reads it is never fatal, so any goroutine may call it, even after Close.
 func (s *Store) Verify() error {
 	file, ok := s.inner.(*raftboltdb.BoltStore)
 	if !ok {
@@ -28,7 +28,7 @@ func (s *Store) Verify() error {
 		}
 		return cmp.Or(db.View(verifyValues), s.verifyEntries())
 	})
-	if !errors.Is(err, ErrDamaged) {
+	if !errors.Is(err, ErrCorrupt) {
 		return nil
 	}
 	return err
@@ -46,7 +46,7 @@ func verifyClosedFile(path string) error {
 		return err
 	}
 	if err != nil { // any other error from a read-only open means corrupt content
-		return fmt.Errorf("%w (%w)", ErrDamaged, err)
+		return fmt.Errorf("%w (%w)", ErrCorrupt, err)
 	}
 	defer db.Close()
 

@@ -51,7 +51,7 @@ type element struct {
 }
 
 func badPage(id uint64, flaw string) error {
-	return fmt.Errorf("%w (page %d %s)", ErrDamaged, id, flaw)
+	return fmt.Errorf("%w (page %d %s)", ErrCorrupt, id, flaw)
 }
 
 // checkPages opens the database file behind tx, so that check can read its raw pages.
@@ -65,11 +65,11 @@ func checkPages(tx *bbolt.Tx, check func(c *pageCheck, transaction uint64) error
 	return check(&pageCheck{file: file, pageBytes: uint64(tx.DB().Info().PageSize)}, uint64(tx.ID()))
 }
 
-// verifyPages returns ErrDamaged unless the pages visible to tx form valid trees. Concurrent commits are safe, because
+// verifyPages returns ErrCorrupt unless the pages visible to tx form valid trees. Concurrent commits are safe, because
 // they do not overwrite those pages.
 func verifyPages(tx *bbolt.Tx) error { return checkPages(tx, (*pageCheck).verifyTrees) }
 
-// verifyIsNewest returns ErrDamaged if bbolt may have silently fallen back to the previous transaction, as it does when
+// verifyIsNewest returns ErrCorrupt if bbolt may have silently fallen back to the previous transaction, as it does when
 // the newer meta page is corrupt. A crash cannot cause that, because a meta record lies within one sector. There must
 // be no concurrent commits.
 func verifyIsNewest(tx *bbolt.Tx) error { return checkPages(tx, (*pageCheck).verifyOtherMeta) }
@@ -192,12 +192,12 @@ func (c *pageCheck) verifyFreelist(id uint64) error {
 func (c *pageCheck) verifyRootElement(e element) error {
 	isKnown := bytes.Equal(e.key, valuesBucket) || bytes.Equal(e.key, entriesBucket)
 	if !isKnown || !e.isBucket || len(e.value) < bucketBytes {
-		return fmt.Errorf("%w (%.40q is not a Raft bucket)", ErrDamaged, e.key)
+		return fmt.Errorf("%w (%.40q is not a Raft bucket)", ErrCorrupt, e.key)
 	}
 
 	return c.verifyBucket(e.value, func(inner element) error {
 		if inner.isBucket {
-			return fmt.Errorf("%w (%.40q is not a value)", ErrDamaged, inner.key)
+			return fmt.Errorf("%w (%.40q is not a value)", ErrCorrupt, inner.key)
 		}
 		return nil
 	})
@@ -224,7 +224,7 @@ func (c *pageCheck) verifyTree(id uint64, first, upper []byte, visit func(elemen
 func (c *pageCheck) verifyNode(page, first, upper []byte, visit func(element) error) error {
 	elements, isBranch, ok := parseNode(page)
 	if !ok {
-		return fmt.Errorf("%w (a page is neither a branch nor a leaf)", ErrDamaged)
+		return fmt.Errorf("%w (a page is neither a branch nor a leaf)", ErrCorrupt)
 	}
 
 	for i, e := range elements {

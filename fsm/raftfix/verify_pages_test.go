@@ -54,7 +54,7 @@ func TestBitFlipInPageIsDetectedOrHarmless(t *testing.T) {
 // or has no effect.
 func usePopulated(t *testing.T, path string) error {
 	s, err := openUnsynced(t, path)
-	if errors.Is(err, ErrDamaged) {
+	if errors.Is(err, ErrCorrupt) {
 		return nil
 	}
 	if err != nil {
@@ -88,7 +88,7 @@ func TestVerifyDetectsCorruptElementCountInLastLogPage(t *testing.T) {
 	}
 	harness.Must(t, os.WriteFile(path, content, 0o600))
 
-	if err := s.Verify(); !errors.Is(err, ErrDamaged) {
+	if err := s.Verify(); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -167,19 +167,19 @@ func TestVerifyRejectsCorruptNewestMetaPage(t *testing.T) {
 	}
 
 	for bit := range 8 * metaBytes {
-		if err := verifyAfter(func(file []byte) { file[newer+bit/8] ^= 1 << (bit % 8) }); !errors.Is(err, ErrDamaged) {
+		if err := verifyAfter(func(file []byte) { file[newer+bit/8] ^= 1 << (bit % 8) }); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("bit %d of the newer page: got %v", bit, err)
 		}
 		if err := verifyAfter(func(file []byte) { file[older+bit/8] ^= 1 << (bit % 8) }); err != nil {
 			t.Errorf("bit %d of the older page, which nothing needs: got %v", bit, err)
 		}
 	}
-	if err := verifyAfter(func(file []byte) { clear(file[newer:][:metaBytes]) }); !errors.Is(err, ErrDamaged) {
+	if err := verifyAfter(func(file []byte) { clear(file[newer:][:metaBytes]) }); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("with zeros for the newer page: got %v", err)
 	}
 
 	beforeOlder := native.Uint64(whole[older+48:]) - 1
-	if err := verifyAfter(func(file []byte) { native.PutUint64(file[newer+48:], beforeOlder) }); !errors.Is(err, ErrDamaged) {
+	if err := verifyAfter(func(file []byte) { native.PutUint64(file[newer+48:], beforeOlder) }); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("with the number of an older transaction in the newer page: got %v", err)
 	}
 }

@@ -28,7 +28,7 @@ func TestVerifyDetectsCorruptionInOpenFile(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if err := s.Verify(); !errors.Is(err, ErrDamaged) {
+		if err := s.Verify(); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v", content, err)
 		}
 		if err := errors.Join(s.Close(), s.Verify()); err != nil {
@@ -47,7 +47,7 @@ func TestMissingEntryIsCorruptionUnlessDeleted(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for index, want := range map[uint64]error{1: raft.ErrLogNotFound, 2: ErrDamaged, 3: nil, 4: raft.ErrLogNotFound} {
+	for index, want := range map[uint64]error{1: raft.ErrLogNotFound, 2: ErrCorrupt, 3: nil, 4: raft.ErrLogNotFound} {
 		if err := s.GetLog(index, new(raft.Log)); !errors.Is(err, want) {
 			t.Errorf("entry %d: got %v, want %v", index, err, want)
 		}

@@ -1,8 +1,6 @@
 // Package admin has the arguments, results and errors of cluster administration (join, leave, forget and changes of
 // settings), and the rules for node names and addresses. The node implements these operations and httpapi serves
 // them. This package knows neither.
-//
-// It is implementation, not a public API.
 package admin
 
 import (

@@ -3,8 +3,6 @@
 //
 //	Requests that wait keep at most half of any budget that another request needs.
 //
-// This package is not a public API, and any release may change it.
-//
 // # Budgets
 //
 // Package kv uses a Budget for request slots, memory for large values, and similar resources. A request queues if too

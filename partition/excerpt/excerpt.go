@@ -1,6 +1,4 @@
 // Package excerpt shortens or escapes a user's text for an error message or a log line.
-//
-// It is implementation, not a public API.
 package excerpt
 
 const maxBytes = 80

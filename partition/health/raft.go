@@ -84,7 +84,7 @@ func (c Contact) IsDown(m *partition.Map, id partition.NodeID, silent []partitio
 // target but out of sync. In that case the primary suspects the peer too. The partition's writes wait for a replacement
 // replica, which is only placed once the peer is marked down.
 func blocksRepair(m *partition.Map, id partition.NodeID) bool {
-	return slices.ContainsFunc(m.Table, func(r partition.Row) bool {
+	return slices.ContainsFunc(m.Rows, func(r partition.Row) bool {
 		return r.IsShort() && slices.Contains(r.Target, id) && !slices.Contains(r.InSync, id)
 	})
 }
@@ -93,7 +93,7 @@ func blocksRepair(m *partition.Map, id partition.NodeID) bool {
 // unresponsive peers. The remaining replicas may not make that change on their own, so they wait for the peer to be
 // marked down.
 func blocksDrop(m *partition.Map, id partition.NodeID, silent []partition.NodeID) bool {
-	return slices.ContainsFunc(m.Table, func(r partition.Row) bool {
+	return slices.ContainsFunc(m.Rows, func(r partition.Row) bool {
 		if !slices.Contains(r.InSync, id) {
 			return false
 		}

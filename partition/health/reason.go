@@ -6,7 +6,7 @@ type State uint8
 const (
 	Healthy  State = iota
 	Draining       // the node works, but is giving up its roles
-	Degraded       // the node works, but slows every write that waits for it
+	SlowNode       // the node works, but slows every write that waits for it
 	Suspect        // the node seems to have failed, so service continues without it
 )
 
@@ -54,12 +54,12 @@ var reasons = [...]struct {
 	Damaged:        {"damaged", Suspect, ""},
 	MarkedDown:     {"markedDown", Suspect, ""},
 	SteppedDown:    {"steppedDown", Suspect, ""},
-	SlowDisk:       {"slowDisk", Degraded, "disk"},
-	SlowNetwork:    {"slowNetwork", Degraded, "network"},
-	Pauses:         {"pauses", Degraded, "pauses"},
-	BadLink:        {"badLink", Degraded, "link"},
-	Accused:        {"accused", Degraded, ""},
-	ClockStall:     {"clockStall", Degraded, "clock"},
+	SlowDisk:       {"slowDisk", SlowNode, "disk"},
+	SlowNetwork:    {"slowNetwork", SlowNode, "network"},
+	Pauses:         {"pauses", SlowNode, "pauses"},
+	BadLink:        {"badLink", SlowNode, "link"},
+	Accused:        {"accused", SlowNode, ""},
+	ClockStall:     {"clockStall", SlowNode, "clock"},
 	Stopping:       {"stopping", Draining, ""},
 	DiskFull:       {"diskFull", Draining, ""},
 }

@@ -11,5 +11,5 @@ type View struct {
 
 // IsUnavailable reports whether a peer is down in the map, has left it, or is unhealthy.
 func (v View) IsUnavailable(id partition.NodeID) bool {
-	return v.Map.IsSilent(id) || v.Unhealthy[id] != OK
+	return v.Map.IsDown(id) || v.Unhealthy[id] != OK
 }

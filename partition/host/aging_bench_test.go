@@ -120,7 +120,7 @@ func (l *steadyLoad) every(interval time.Duration, call func(i int)) {
 func (l *steadyLoad) transact(idempotencyKey string, ops ...partition.Op) {
 	req := &txn.Request{IdempotencyKey: idempotencyKey}
 	for _, op := range ops {
-		req.Lines = append(req.Lines, txn.Line{Op: op})
+		req.Operations = append(req.Operations, txn.Operation{Op: op})
 	}
 	if _, err := l.node(1).Transact(l.t.Context(), req); err != nil {
 		l.t.Error(err)

@@ -51,7 +51,7 @@ const noStep txn.StepKind = 0
 // backlogStep returns the writeClass.step for s. A single write with an idempotency key is executed as a Decide, but is
 // classed with plain writes because it is just as cheap to retry.
 func backlogStep(s *txn.Step) txn.StepKind {
-	isSingleWrite := s.Kind == txn.Decide && s.Line.Writes() && len(s.Receipt.Partitions) == 0
+	isSingleWrite := s.Kind == txn.Decide && s.Operation.Writes() && len(s.Receipt.Partitions) == 0
 	if isSingleWrite {
 		return noStep
 	}
@@ -99,6 +99,6 @@ func (ops *inflightOps) isOverdue(w *inflightOp) bool { return ops.uptime-w.admi
 // wouldJoinBacklog reports whether a write would add to a backlog of its class.
 func (ops *inflightOps) wouldJoinBacklog(w *inflightOp) bool {
 	return slices.ContainsFunc(ops.backloggedQueues, func(q writeQueue) bool {
-		return q.class == w.class() && slices.Contains(ops.backlogMap.Table[w.partition].InSync, q.node)
+		return q.class == w.class() && slices.Contains(ops.backlogMap.Rows[w.partition].InSync, q.node)
 	})
 }

@@ -57,20 +57,20 @@ func TestWriteIsRejectedOnlyIfItsOwnReplicationQueueIsBacklogged(t *testing.T) {
 
 		time.Sleep(2 * time.Second)
 		mustPut("a large write after the backlog", 1, large)
-		if !slices.Contains(w.shared.latest().Table[1].InSync, n2) {
+		if !slices.Contains(w.shared.latest().Rows[1].InSync, n2) {
 			t.Error("the follower was dropped, so the test shows nothing")
 		}
 	})
 }
 
 // writeKinds has the ways in which a value reaches a primary. Each leaves its outcome to the test's own checks.
-var writeKinds = map[string]func(context.Context, *Host, txn.Line){
-	"put": func(ctx context.Context, h *Host, l txn.Line) { h.Write(ctx, l.Op) },
-	"put with idempotency key": func(ctx context.Context, h *Host, l txn.Line) {
-		h.Transact(ctx, &txn.Request{IdempotencyKey: string(l.Op.Key), Lines: []txn.Line{l}})
+var writeKinds = map[string]func(context.Context, *Host, txn.Operation){
+	"put": func(ctx context.Context, h *Host, l txn.Operation) { h.Write(ctx, l.Op) },
+	"put with idempotency key": func(ctx context.Context, h *Host, l txn.Operation) {
+		h.Transact(ctx, &txn.Request{IdempotencyKey: string(l.Op.Key), Operations: []txn.Operation{l}})
 	},
-	"intent": func(ctx context.Context, h *Host, l txn.Line) {
-		h.Transact(ctx, &txn.Request{Lines: []txn.Line{putLine("anchor", ""), l}})
+	"intent": func(ctx context.Context, h *Host, l txn.Operation) {
+		h.Transact(ctx, &txn.Request{Operations: []txn.Operation{putLine("anchor", ""), l}})
 	},
 }
 
@@ -117,7 +117,7 @@ func TestTransactionIsNotRestartedByBacklogOfPlainWrites(t *testing.T) {
 
 				var callers sync.WaitGroup
 				transact := func(anchor, other string) {
-					req := &txn.Request{Lines: []txn.Line{putLine(anchor, "1"), putLine(other, "1")}}
+					req := &txn.Request{Operations: []txn.Operation{putLine(anchor, "1"), putLine(other, "1")}}
 					if _, err := h.Transact(t.Context(), req); err != nil {
 						t.Error(err)
 					}

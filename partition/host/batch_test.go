@@ -49,11 +49,11 @@ func testBatch(t *testing.T, start func(testing.TB) *world) {
 
 		for i := range 100 {
 			kept := i%2 == 1
-			if out := deletes[i].Outcome; out.Failed != kept || !out.Existed || kept && out.Stamp != puts[i].Outcome.Stamp {
+			if out := deletes[i].Outcome; out.Failed != kept || !out.Existed || kept && out.Timestamp != puts[i].Outcome.Timestamp {
 				t.Errorf("delete of key%d: got %+v after %+v", i, out, puts[i].Outcome)
 			}
 			res := gets[i].Result
-			if res.Found != kept || kept && (string(res.Record.Value) != fmt.Sprint("value", i) || res.Record.Stamp != puts[i].Outcome.Stamp) {
+			if res.Found != kept || kept && (string(res.Record.Value) != fmt.Sprint("value", i) || res.Record.Timestamp != puts[i].Outcome.Timestamp) {
 				t.Errorf("get of key%d: got %+v", i, res)
 			}
 			res.Close()

@@ -171,7 +171,7 @@ func BenchmarkCounter(b *testing.B) {
 
 			op := partition.Op{Kind: partition.OpPut, Key: []byte("hits"), Value: []byte("0"), Condition: partition.Condition{IfAbsent: !res.Found}}
 			if res.Found {
-				op.Condition.IfStamp = []partition.Stamp{res.Record.Stamp}
+				op.Condition.IfTimestamp = []partition.Timestamp{res.Record.Timestamp}
 			}
 			out, _, err := through.Write(b.Context(), op)
 			return err == nil && !out.Failed

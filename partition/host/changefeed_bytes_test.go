@@ -78,7 +78,7 @@ func bytesOfChange(t *testing.T, idleWatches int) (bytes int) {
 
 		// It has a feed of its own, whose prefixes must not evict those of the others at the primaries.
 		partial := newMirror(w)
-		partial.feed = partition.Feed{Prefix: []byte("busy/"), Partitions: []partition.ID{0, 1, 2, 3, 4, 5, 6, 7}}
+		partial.feed = partition.Changefeed{Prefix: []byte("busy/"), Partitions: []partition.ID{0, 1, 2, 3, 4, 5, 6, 7}}
 		defer partial.start(1)()
 		time.Sleep(time.Second)
 

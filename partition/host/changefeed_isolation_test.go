@@ -93,7 +93,7 @@ func TestNewWatchersDoNotDelayExistingWatcher(t *testing.T) {
 			newcomers.Go(func() {
 				time.Sleep(time.Duration(i) * 5 * time.Millisecond)
 				m := newMirror(w)
-				m.feed = partition.Feed{Prefix: fmt.Append(nil, i), FromNow: true}
+				m.feed = partition.Changefeed{Prefix: fmt.Append(nil, i), FromNow: true}
 				defer m.start(1)()
 				time.Sleep(200 * time.Millisecond)
 			})

@@ -22,13 +22,13 @@ const firstResumeSpan = 8
 // loggedWrite identifies a committed log entry that is not an import.
 type loggedWrite struct {
 	id    partition.EntryID
-	stamp partition.Stamp
+	stamp partition.Timestamp
 }
 
 // resumePoint returns the sequence up to which a client with the given checkpoint has seen a partition's log. covered
 // is false if the log no longer reaches back that far.
 func (cf *changefeeds) resumePoint(
-	p partition.ID, row *partition.Row, log *partition.Position, checkpoint partition.Stamp,
+	p partition.ID, row *partition.Row, log *partition.Position, checkpoint partition.Timestamp,
 ) (after partition.Seq, covered bool, err error) {
 	last := cf.lastSearches.get(p)
 	write := last.found
@@ -50,15 +50,15 @@ func (cf *changefeeds) resumePoint(
 
 // findWrite returns the last write at or below a checkpoint, or zero if the log has none. It searches backwards in
 // doubling spans, so the cost depends on the entries appended since the checkpoint, not on the length of the log.
-func (cf *changefeeds) findWrite(p partition.ID, log *partition.Position, checkpoint partition.Stamp) (loggedWrite, error) {
+func (cf *changefeeds) findWrite(p partition.ID, log *partition.Position, checkpoint partition.Timestamp) (loggedWrite, error) {
 	var found loggedWrite
 	upto := log.Commit
 	for span := partition.Seq(firstResumeSpan); upto >= log.LogStart && found.id.Seq == 0; span *= 2 {
 		after := upto - min(span, upto+1-log.LogStart)
 		err := cf.readLog(p, after, upto, func(rec partition.LogRecord) {
-			isWrite := !rec.Import || failpoint.On(failpoint.ResumeAtImport)
-			if isWrite && rec.Stamp <= checkpoint {
-				found = loggedWrite{id: rec.ID, stamp: rec.Stamp}
+			isWrite := !rec.KeepsTimestamp || failpoint.On(failpoint.ResumeAtImport)
+			if isWrite && rec.Timestamp <= checkpoint {
+				found = loggedWrite{id: rec.ID, stamp: rec.Timestamp}
 			}
 		})
 		if err != nil {
@@ -73,13 +73,13 @@ func (cf *changefeeds) findWrite(p partition.ID, log *partition.Position, checkp
 // terms.
 type logSearch struct {
 	term       partition.Term
-	checkpoint partition.Stamp
+	checkpoint partition.Timestamp
 	found      loggedWrite
 }
 
 // isValidFor reports whether findWrite would still return s.found for checkpoint. The result can be reused because a
 // checkpoint is a closed timestamp: no later commit adds a write at or below it.
-func (s *logSearch) isValidFor(log *partition.Position, checkpoint partition.Stamp) bool {
+func (s *logSearch) isValidFor(log *partition.Position, checkpoint partition.Timestamp) bool {
 	seq := s.found.id.Seq
 	isTrimmed := seq != 0 && seq < log.LogStart
 	isStillLast := seq == log.Commit && s.found.stamp <= checkpoint

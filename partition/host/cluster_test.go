@@ -80,7 +80,7 @@ func TestRebalanceToNewNodeFailsNoOperation(t *testing.T) {
 		w.wait(5*time.Second, "each node drops its detached replicas", func() bool {
 			for n := range w.nodes {
 				for p := range w.replicas(n) {
-					if !w.shared.latest().Table[p].HasCopy(n) {
+					if !w.shared.latest().Rows[p].HasReplica(n) {
 						return false
 					}
 				}

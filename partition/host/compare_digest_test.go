@@ -97,7 +97,7 @@ func uncachedView(t *testing.T, count int, sizeOf func(i int) int) (*replicaView
 
 	batch := store.NewBatch()
 	for i := range count {
-		record := partition.Record{Stamp: partition.Stamp(i + 1), Value: randomBytes(i, sizeOf(i))}
+		record := partition.Record{Timestamp: partition.Timestamp(i + 1), Value: randomBytes(i, sizeOf(i))}
 		batch.Put(slot, partition.KeyState{Key: fmt.Appendf(nil, "key%04d", i), Found: true, Record: record})
 	}
 	succeed(t, batch.Commit())

@@ -119,7 +119,7 @@ func (fs *findings) summary(m *partition.Map) (differences []Difference, keys in
 	counts := make(map[partition.NodeID]int)
 	disagreeingNodes := make(map[partition.NodeID][]partition.NodeID)
 	for _, f := range fs.queue {
-		if m.Table[f.partition].Term != f.term {
+		if m.Rows[f.partition].Term != f.term {
 			continue
 		}
 		keys++

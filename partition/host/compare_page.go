@@ -119,7 +119,7 @@ func (page *comparedPage) disputedKeys(self partition.NodeID) (disputed []disput
 			if byKey[string(r.Key)] == nil {
 				byKey[string(r.Key)] = make(map[partition.NodeID]recordID)
 			}
-			byKey[string(r.Key)][node] = recordID{r.Stamp, r.Hash}
+			byKey[string(r.Key)][node] = recordID{r.Timestamp, r.Hash}
 		}
 	}
 	for _, reply := range page.replies {
@@ -147,7 +147,7 @@ type disputedKey struct {
 
 // recordID identifies the contents of a key's record on one replica.
 type recordID struct {
-	stamp partition.Stamp
+	stamp partition.Timestamp
 	hash  uint64
 }
 

@@ -29,22 +29,22 @@ func (rs *replicas) reportCorruption(p partition.ID, slot storage.Slot, err erro
 		return
 	}
 	isNew := false
-	rs.core.do(func(core *replica.Node, _ health.Instant) { isNew = core.ReportDamage(p) })
+	rs.core.do(func(core *replica.Node, _ health.Instant) { isNew = core.ReportCorruption(p) })
 	if isNew {
 		rs.corruptCount.Add(1)
 		rs.logger.Error("a replica is corrupt: it will be rebuilt from another node, unless it is the only in-sync replica",
-			"partition", p, "in_sync", rs.currentMap().Table[p].InSync, "error", err)
+			"partition", p, "in_sync", rs.currentMap().Rows[p].InSync, "error", err)
 	}
 }
 
 // failRead handles a store error in a client's read. It reports any corruption, and returns the error for the client:
-// partition.ErrDamaged if the only in-sync replica is corrupt, and partition.ErrUnavailable otherwise.
+// partition.ErrOnlyReplicaCorrupt if the only in-sync replica is corrupt, and partition.ErrUnavailable otherwise.
 func (rs *replicas) failRead(p partition.ID, slot storage.Slot, err error) error {
 	rs.reportCorruption(p, slot, err)
 
-	isOnlyReplica := slices.Equal(rs.currentMap().Table[p].InSync, []partition.NodeID{rs.self}) && rs.slot(p) == slot
+	isOnlyReplica := slices.Equal(rs.currentMap().Rows[p].InSync, []partition.NodeID{rs.self}) && rs.slot(p) == slot
 	if isOnlyReplica && errors.Is(err, storage.ErrCorrupt) {
-		return fmt.Errorf("%w: see dht status; partition %d: %v", partition.ErrDamaged, p, err)
+		return fmt.Errorf("%w: see dht status; partition %d: %v", partition.ErrOnlyReplicaCorrupt, p, err)
 	}
 	return fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 }
@@ -69,8 +69,8 @@ func (rs *replicas) repair(ctx context.Context) {
 }
 
 // damage returns the known corruption in the store and in Raft's file.
-func (h *Host) damage() storage.Damage {
-	d := h.cfg.Store.Damage()
+func (h *Host) damage() storage.Corruption {
+	d := h.cfg.Store.Corruption()
 	d.Files += h.scrubber.raftCorruptCount.Load()
 	if err := h.scrubber.raftCorruption.Load(); err != nil {
 		d.Err = cmp.Or(d.Err, *err)
@@ -82,7 +82,7 @@ func (h *Host) damage() storage.Damage {
 // cluster still needs the node, the node behaves as if its disk were full. Other corruption is only reported: nodes
 // decide independently, so they could all exit at once and fail to restart.
 func (h *Host) exitIfWritesBlocked(context.Context) {
-	damage := h.cfg.Store.Damage()
+	damage := h.cfg.Store.Corruption()
 	if h.isBlocked.Swap(damage.BlocksWrites) != damage.BlocksWrites {
 		h.updateFull()
 	}
@@ -109,15 +109,15 @@ func canOperateWithout(m *partition.Map, node partition.NodeID) bool {
 
 	for _, peer := range m.Peers {
 		// A joining node that is still importing has keys that no other node has.
-		if m.IsSilent(peer.ID) || (peer.ID == node && peer.Importing) {
+		if m.IsDown(peer.ID) || (peer.ID == node && peer.Importing) {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(m.Table, func(row partition.Row) bool {
+	return !slices.ContainsFunc(m.Rows, func(row partition.Row) bool {
 		others := len(row.InSync)
 		if slices.Contains(row.InSync, node) {
 			others--
 		}
-		return row.HasCopy(node) && others < max(row.MinInSync, 1)
+		return row.HasReplica(node) && others < max(row.MinInSync, 1)
 	})
 }

@@ -102,7 +102,7 @@ func TestCorruptReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 				w.waitUntilPlaced(20 * time.Second)
 
 				read(w)
-				w.wait(10*time.Second, "the damage is found", func() bool { return w.node(2).Status().DamagedTotal > 0 })
+				w.wait(10*time.Second, "the damage is found", func() bool { return w.node(2).Status().CorruptTotal > 0 })
 				w.wait(20*time.Second, "the replica is replaced", func() bool { return w.node(2).Status().Damaged == 0 })
 				w.waitUntilPlaced(20 * time.Second)
 
@@ -191,7 +191,7 @@ func TestScrubFindsUnreadCorruption(t *testing.T) {
 		flipBitAt(t, fs, 3, 4)
 		w.start(2, fs, 3)
 		w.waitUntilPlaced(20 * time.Second)
-		w.wait(30*time.Second, "both replicas are found damaged", func() bool { return w.node(2).Status().DamagedTotal == 2 })
+		w.wait(30*time.Second, "both replicas are found damaged", func() bool { return w.node(2).Status().CorruptTotal == 2 })
 		w.wait(20*time.Second, "both are replaced", func() bool { return w.node(2).Status().Damaged == 0 })
 		w.waitUntilPlaced(20 * time.Second)
 		w.waitUntilEqual(1, 2)
@@ -254,7 +254,7 @@ func TestRepairKeepsReplicaWhenSourceIsCorrupt(t *testing.T) {
 			start := time.Now()
 			res, err := w.node(3).Get(t.Context(), []byte(tableKey(i)), 64<<10)
 			res.Close()
-			if errors.Is(err, partition.ErrDamaged) && time.Since(start) < time.Second {
+			if errors.Is(err, partition.ErrOnlyReplicaCorrupt) && time.Since(start) < time.Second {
 				refused++
 			} else if err != nil {
 				t.Fatalf("key %d, after %v: %v", i, time.Since(start), err)
@@ -283,14 +283,14 @@ func TestClusterNeedsNodeOnlyForQuorumMinInSyncOrUnmergedKeys(t *testing.T) {
 		want   bool
 	}{
 		"all in sync":           {func(*partition.Map) {}, true},
-		"itself out of sync":    {func(m *partition.Map) { m.Table[0].InSync = []id{2, 3} }, true},
-		"another out of sync":   {func(m *partition.Map) { m.Table[0].InSync = []id{1, 2} }, false},
-		"the only replica":      {func(m *partition.Map) { m.Table[0] = partition.Row{InSync: []id{1}, MinInSync: 1} }, false},
-		"needed for the quorum": {func(m *partition.Map) { m.Peers, m.Table = m.Peers[:2], nil }, false},
+		"itself out of sync":    {func(m *partition.Map) { m.Rows[0].InSync = []id{2, 3} }, true},
+		"another out of sync":   {func(m *partition.Map) { m.Rows[0].InSync = []id{1, 2} }, false},
+		"the only replica":      {func(m *partition.Map) { m.Rows[0] = partition.Row{InSync: []id{1}, MinInSync: 1} }, false},
+		"needed for the quorum": {func(m *partition.Map) { m.Peers, m.Rows = m.Peers[:2], nil }, false},
 		"merging its keys":      {func(m *partition.Map) { m.Peers[0].Importing = true }, false},
 	} {
 		all := []id{1, 2, 3}
-		m := &partition.Map{Table: []partition.Row{{InSync: all, Target: all, MinInSync: 2}}}
+		m := &partition.Map{Rows: []partition.Row{{InSync: all, Target: all, MinInSync: 2}}}
 		for _, n := range all {
 			m.Peers = append(m.Peers, partition.Peer{ID: n, State: partition.Active})
 		}
@@ -364,8 +364,8 @@ func TestSoleReplicaRejectsWritesWhenCorruptionBlocksCompaction(t *testing.T) {
 			time.Sleep(tickInterval)
 		}
 
-		if !errors.Is(err, partition.ErrNoSpace) || !h.Status().Damage.BlocksWrites {
-			t.Errorf("got %v, and %+v", err, h.Status().Damage)
+		if !errors.Is(err, partition.ErrNoSpace) || !h.Status().Corruption.BlocksWrites {
+			t.Errorf("got %v, and %+v", err, h.Status().Corruption)
 		}
 		res, err := h.Get(t.Context(), []byte(tableKey(1)), 64<<10)
 		harness.Must(t, err)
@@ -396,7 +396,7 @@ func TestNodeExitsOnlyOnceCorruptionBlocksItsWrites(t *testing.T) {
 			addTable(round, 1)
 		}
 
-		if d := w.node(3).cfg.Store.Damage(); len(exit) == 0 || !d.BlocksWrites {
+		if d := w.node(3).cfg.Store.Corruption(); len(exit) == 0 || !d.BlocksWrites {
 			t.Errorf("got %d exits, and %+v", len(exit), d)
 		}
 	})
@@ -437,7 +437,7 @@ func TestScansOfCorruptSoleReplicaFailImmediately(t *testing.T) {
 			for _, through := range []id{1, 2} {
 				start := time.Now()
 				err := scan(w, through)
-				if !errors.Is(err, partition.ErrDamaged) || time.Since(start) > time.Second {
+				if !errors.Is(err, partition.ErrOnlyReplicaCorrupt) || time.Since(start) > time.Second {
 					t.Errorf("%s through node %d, after %v: %v", name, through, time.Since(start), err)
 				}
 			}

@@ -20,7 +20,7 @@ func TestFailoverReplacesKilledPrimary(t *testing.T) {
 			disk := w.kill(victim)
 			start := time.Now()
 			w.wait(10*time.Second, "others take over", func() bool {
-				for _, row := range w.shared.latest().Table {
+				for _, row := range w.shared.latest().Rows {
 					if row.Primary == victim {
 						return false
 					}

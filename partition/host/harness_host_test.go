@@ -35,7 +35,7 @@ func (standaloneCluster) Map() *partition.Map {
 	return &partition.Map{
 		Version: 1, Level: partition.NewestLevel, Settings: partition.Settings{Partitions: 1, Replicas: 1},
 		Peers: []partition.Peer{{ID: 1, Name: "peer1", Incarnation: 1, UpAt: 1}},
-		Table: []partition.Row{{Epoch: 1, Term: 1, Primary: 1, InSync: only, Target: only, MinInSync: 1}},
+		Rows:  []partition.Row{{Epoch: 1, Term: 1, Primary: 1, InSync: only, Target: only, MinInSync: 1}},
 	}
 }
 
@@ -47,12 +47,12 @@ func (a standaloneCluster) WaitFor(ctx context.Context, wanted func(*partition.M
 	return nil, ctx.Err()
 }
 
-func (standaloneCluster) ChangeCopies(ctx context.Context, _ []partition.Change) error {
+func (standaloneCluster) ChangeReplicas(ctx context.Context, _ []partition.Change) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-func (standaloneCluster) CloseStamp(ctx context.Context, _ partition.Stamp) error {
+func (standaloneCluster) CloseTimestamp(ctx context.Context, _ partition.Timestamp) error {
 	<-ctx.Done()
 	return ctx.Err()
 }

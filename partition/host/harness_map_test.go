@@ -41,13 +41,13 @@ func newSharedMap(size shape) *sharedMap {
 		Settings: partition.Settings{Partitions: size.partitions, Replicas: size.replicas, Hash: "xxhash64"},
 		Version:  1,
 		Level:    partition.NewestLevel,
-		Table:    make([]partition.Row, size.partitions),
+		Rows:     make([]partition.Row, size.partitions),
 	}
 	for _, id := range ids {
 		m.Peers = append(m.Peers, partition.Peer{ID: id, Name: name(id), Level: partition.NewestLevel, UpAt: 1})
 	}
-	for p := range m.Table {
-		m.Table[p] = partition.Row{
+	for p := range m.Rows {
+		m.Rows[p] = partition.Row{
 			Epoch: 1, Term: 1, Primary: ids[0], InSync: ids[:1], Target: ids[:1], MinInSync: 1,
 		}
 	}
@@ -57,11 +57,11 @@ func newSharedMap(size shape) *sharedMap {
 func name(id partition.NodeID) string { return "peer" + string(rune('0'+id)) }
 
 // change publishes the next map.
-func (c *sharedMap) change(edit func(m *partition.Map)) partition.Version {
+func (c *sharedMap) change(edit func(m *partition.Map)) partition.RingVersion {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := *c.m
-	m.Peers, m.Table = slices.Clone(m.Peers), slices.Clone(m.Table)
+	m.Peers, m.Rows = slices.Clone(m.Peers), slices.Clone(m.Rows)
 	m.Version++
 	edit(&m)
 	c.m = &m
@@ -95,8 +95,8 @@ func (c *sharedMap) join(id partition.NodeID, inc partition.Incarnation, lag tim
 				p.Incarnation, p.UpAt = inc, m.Version
 			}
 		}
-		for p := range m.Table {
-			if row := &m.Table[p]; row.Primary == id {
+		for p := range m.Rows {
+			if row := &m.Rows[p]; row.Primary == id {
 				row.Term, row.Epoch = partition.Term(m.Version), partition.Epoch(m.Version)
 			}
 		}
@@ -156,8 +156,8 @@ func (s *mapOnNode) WaitFor(ctx context.Context, wanted func(*partition.Map) boo
 	}
 }
 
-// ChangeCopies applies the valid changes, and returns when this node has seen the result.
-func (s *mapOnNode) ChangeCopies(ctx context.Context, changes []partition.Change) error {
+// ChangeReplicas applies the valid changes, and returns when this node has seen the result.
+func (s *mapOnNode) ChangeReplicas(ctx context.Context, changes []partition.Change) error {
 	return s.propose(ctx, func(m *partition.Map) {
 		for _, ch := range changes {
 			applyChange(m, s.self, ch)
@@ -165,9 +165,9 @@ func (s *mapOnNode) ChangeCopies(ctx context.Context, changes []partition.Change
 	})
 }
 
-// CloseStamp raises the closed timestamp, and returns when this node has seen the result.
-func (s *mapOnNode) CloseStamp(ctx context.Context, stamp partition.Stamp) error {
-	return s.propose(ctx, func(m *partition.Map) { m.Stamp = max(m.Stamp, stamp) })
+// CloseTimestamp raises the closed timestamp, and returns when this node has seen the result.
+func (s *mapOnNode) CloseTimestamp(ctx context.Context, stamp partition.Timestamp) error {
+	return s.propose(ctx, func(m *partition.Map) { m.Timestamp = max(m.Timestamp, stamp) })
 }
 
 func (s *mapOnNode) propose(ctx context.Context, edit func(m *partition.Map)) error {
@@ -196,7 +196,7 @@ func (s *mapOnNode) propose(ctx context.Context, edit func(m *partition.Map)) er
 }
 
 func applyChange(m *partition.Map, proposer partition.NodeID, ch partition.Change) {
-	row := &m.Table[ch.Partition]
+	row := &m.Rows[ch.Partition]
 	contains := slices.Contains[[]partition.NodeID]
 	switch {
 	case row.Epoch != ch.Epoch, !contains(ch.InSync, ch.Primary), !contains(row.InSync, ch.Primary):
@@ -216,7 +216,7 @@ func applyChange(m *partition.Map, proposer partition.NodeID, ch partition.Chang
 
 // minInSync returns the row's minimum in-sync set: half of the wanted replicas, once the set has been that large.
 func minInSync(m *partition.Map, row *partition.Row) int {
-	want := (m.WantedCopies() + 1) / 2
+	want := (m.WantedReplicas() + 1) / 2
 	if len(row.InSync) >= want {
 		return want
 	}
@@ -235,9 +235,9 @@ func (c *sharedMap) add(ids ...partition.NodeID) {
 // place sets the target of each partition, the preferred primary first.
 func (c *sharedMap) place(target func(p int) []partition.NodeID) {
 	c.change(func(m *partition.Map) {
-		for p := range m.Table {
-			m.Table[p].Target = target(p)
-			m.Table[p].MinInSync = minInSync(m, &m.Table[p])
+		for p := range m.Rows {
+			m.Rows[p].Target = target(p)
+			m.Rows[p].MinInSync = minInSync(m, &m.Rows[p])
 		}
 	})
 }

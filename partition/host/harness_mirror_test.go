@@ -14,7 +14,7 @@ import (
 // mirror maintains a local copy of the keys from a changefeed, and can resume the changefeed through another node.
 type mirror struct {
 	w     *world
-	feed  partition.Feed
+	feed  partition.Changefeed
 	stall func() // unless nil, it is called before each group of events
 
 	mu     sync.Mutex
@@ -31,7 +31,7 @@ func newMirror(w *world) *mirror {
 
 // follow applies a node's changefeed until it ends.
 func (m *mirror) follow(ctx context.Context, through *Host) error {
-	return through.Feed(ctx, m.feed, func(events []partition.Event) error {
+	return through.Changefeed(ctx, m.feed, func(events []partition.Event) error {
 		if m.stall != nil {
 			m.stall()
 		}
@@ -59,8 +59,8 @@ func (m *mirror) apply(ctx context.Context, through *Host, e *partition.Event) e
 	key := string(e.Item.Key)
 	switch e.Kind {
 	case partition.EventPut:
-		if previous := m.table[key].Stamp; previous > e.Item.Record.Stamp {
-			m.w.t.Errorf("version %d of %s arrived after version %d", e.Item.Record.Stamp, key, previous)
+		if previous := m.table[key].Timestamp; previous > e.Item.Record.Timestamp {
+			m.w.t.Errorf("version %d of %s arrived after version %d", e.Item.Record.Timestamp, key, previous)
 		}
 		m.table[key] = e.Item.Record
 	case partition.EventDelete:
@@ -145,7 +145,7 @@ func (m *mirror) expectSameAs(through id) {
 	}
 	want := make(map[string]string)
 	for _, item := range items {
-		want[string(item.Key)] = fmt.Sprint(item.Record.Stamp, string(item.Record.Value))
+		want[string(item.Key)] = fmt.Sprint(item.Record.Timestamp, string(item.Record.Value))
 	}
 
 	var got map[string]string
@@ -153,7 +153,7 @@ func (m *mirror) expectSameAs(through id) {
 		got = make(map[string]string)
 		m.mu.Lock()
 		for key, rec := range m.table {
-			got[key] = fmt.Sprint(rec.Stamp, string(rec.Value))
+			got[key] = fmt.Sprint(rec.Timestamp, string(rec.Value))
 		}
 		m.mu.Unlock()
 		if maps.Equal(got, want) {

@@ -46,7 +46,7 @@ func TestKeyWaitSeesChangeThroughAnyNode(t *testing.T) {
 		defer w.close()
 		for i := range 8 {
 			key := fmt.Sprint("key", i)
-			value, none := partition.Wait{Key: []byte(key), Not: []partition.Stamp{0}}, partition.Wait{Key: []byte(key), Absent: true}
+			value, none := partition.Wait{Key: []byte(key), Not: []partition.Timestamp{0}}, partition.Wait{Key: []byte(key), Absent: true}
 			for n := range id(3) {
 				expectSoon(t, "a key that has no value", w.await(t.Context(), n+1, none), time.Second)
 			}
@@ -59,7 +59,7 @@ func TestKeyWaitSeesChangeThroughAnyNode(t *testing.T) {
 			expectSoon(t, "the first value", first, time.Second)
 
 			out := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("2")})
-			changed := partition.Wait{Key: []byte(key), Not: []partition.Stamp{out.Stamp}}
+			changed := partition.Wait{Key: []byte(key), Not: []partition.Timestamp{out.Timestamp}}
 			second, third, gone := w.await(t.Context(), 1, changed), w.await(t.Context(), 2, changed), w.await(t.Context(), 3, none)
 			w.write(3, partition.Op{Kind: partition.OpRenew, Key: []byte(key), TTL: time.Hour})
 			if !isPending(second) || !isPending(third) || !isPending(gone) {
@@ -159,7 +159,7 @@ func TestKeyWaitSurvivesHandoverAndFailover(t *testing.T) {
 		defer w.close()
 		var waiting []<-chan error
 		for i := range 48 {
-			wait := partition.Wait{Key: fmt.Appendf(nil, "key%d", i), Not: []partition.Stamp{0}, Writes: i%2 == 0}
+			wait := partition.Wait{Key: fmt.Appendf(nil, "key%d", i), Not: []partition.Timestamp{0}, Writes: i%2 == 0}
 			waiting = append(waiting, w.await(t.Context(), id(2+i%2), wait))
 		}
 		w.shared.place(spread(2, 3, 1))
@@ -220,7 +220,7 @@ func TestKeyWaitIgnoresStaleRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
 		defer w.close()
-		old := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("key"), Value: []byte("old")}).Stamp
+		old := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("key"), Value: []byte("old")}).Timestamp
 		h := w.node(1).Host
 		join := func(wait partition.Wait) (*partitionWaiters, *keyWaiter) {
 			waiter := &keyWaiter{wait: &wait, woken: make(chan error, 1)}
@@ -230,12 +230,12 @@ func TestKeyWaitIgnoresStaleRead(t *testing.T) {
 			}
 			return line, waiter
 		}
-		line, slow := join(partition.Wait{Key: []byte("key"), Not: []partition.Stamp{old}})
+		line, slow := join(partition.Wait{Key: []byte("key"), Not: []partition.Timestamp{old}})
 		// It reads the old version here.
 		w.put(1, "key", "new")
 		join(partition.Wait{Key: []byte("key"), Absent: true})
 		h.keyWaits.recordRead(line, slow, old, 0)
-		changed := w.await(t.Context(), 1, partition.Wait{Key: []byte("key"), Not: []partition.Stamp{old}})
+		changed := w.await(t.Context(), 1, partition.Wait{Key: []byte("key"), Not: []partition.Timestamp{old}})
 		expectSoon(t, "a change that was there before", changed, time.Second)
 	})
 }

@@ -49,7 +49,7 @@ func TestClockStallCausesNoStaleRead(t *testing.T) {
 
 		key := ""
 		for i := 0; key == ""; i++ {
-			if k := fmt.Sprint(i); w.shared.latest().Table[partition.Of([]byte(k), 16)].Primary == 1 {
+			if k := fmt.Sprint(i); w.shared.latest().Rows[partition.Of([]byte(k), 16)].Primary == 1 {
 				key = k
 			}
 		}

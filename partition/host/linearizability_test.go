@@ -60,7 +60,7 @@ func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 		time.Sleep(12 * time.Second) // until earlier requests have timed out
 
 		l.finish()
-		for p, row := range c.shared.latest().Table {
+		for p, row := range c.shared.latest().Rows {
 			c.waitUntilReplicasEqual(partition.ID(p), row.InSync...)
 		}
 

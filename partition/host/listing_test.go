@@ -49,7 +49,7 @@ func TestLocalListingReturnsExactlyTheKeysThatNodeLeads(t *testing.T) {
 				t.Errorf("node %d lists %d keys", n, len(keys))
 			}
 			for _, key := range keys {
-				if p := partition.Of([]byte(key), 16); w.shared.latest().Table[p].Primary != n {
+				if p := partition.Of([]byte(key), 16); w.shared.latest().Rows[p].Primary != n {
 					t.Errorf("node %d lists %s of partition %d", n, key, p)
 				}
 			}
@@ -137,7 +137,7 @@ func TestListingKeepsKeyWithUncommittedDelete(t *testing.T) {
 	withAndWithoutIndex(t, threeNodes, func(t *testing.T, w *world) {
 		const key = "key"
 		w.put(1, key, "value")
-		primary := w.shared.latest().Table[partition.Of([]byte(key), 16)].Primary
+		primary := w.shared.latest().Rows[partition.Of([]byte(key), 16)].Primary
 		w.net.cut(primary, true) // its leases stay valid for a while
 		w.node(primary).raft.cut(true)
 		brief, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)

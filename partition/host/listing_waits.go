@@ -174,7 +174,7 @@ func (r *pageReader) enqueueForWrites(first []byte) {
 		for _, key := range keys {
 			p := r.routes.PartitionOf(key)
 			w, err := r.core.inflight.admit(r.caller, p, len(key), false, noStep)
-			if err == nil && core.AwaitRead(w.ticket, p, r.routes.Table[p].Term, key, now) == nil {
+			if err == nil && core.AwaitRead(w.ticket, p, r.routes.Rows[p].Term, key, now) == nil {
 				r.core.inflight.add(w, new(sync.WaitGroup))
 				r.writes[string(key)] = w
 			}

@@ -201,7 +201,7 @@ func (c *lockedCore) checkRead(routes *router.Routes, p partition.ID, key []byte
 		return c.stopErr
 	}
 	c.checkClockStallLocked()
-	return c.node.CheckRead(p, routes.Table[p].Term, key, now)
+	return c.node.CheckRead(p, routes.Rows[p].Term, key, now)
 }
 
 // pending checks that this node is still the primary with valid leases, and returns the keys in a range that have a
@@ -210,7 +210,7 @@ func (c *lockedCore) checkRead(routes *router.Routes, p partition.ID, key []byte
 func (c *lockedCore) pending(routes *router.Routes, p partition.ID, within keyRange, now health.Instant) (keys [][]byte, err error) {
 	err = c.query(func(core *replica.Node) error {
 		// Check only term and leases. No key is empty, so the empty key has no pending write.
-		if err := core.CheckRead(p, routes.Table[p].Term, nil, now); err != nil {
+		if err := core.CheckRead(p, routes.Rows[p].Term, nil, now); err != nil {
 			return err
 		}
 		keys = core.Pending(p, within.from, within.to) // includes the upper bound, which is filtered out below
@@ -227,7 +227,7 @@ func (c *lockedCore) awaitRead(caller rpc.Caller, routes *router.Routes, p parti
 		if err != nil {
 			return err
 		}
-		if err := core.AwaitRead(w.ticket, p, routes.Table[p].Term, key, now); err != nil {
+		if err := core.AwaitRead(w.ticket, p, routes.Rows[p].Term, key, now); err != nil {
 			return err
 		}
 
@@ -244,7 +244,7 @@ func (c *lockedCore) propose(caller rpc.Caller, p partition.ID, op *partition.Op
 	if op.NeedsRecord() || op.TTL != 0 {
 		now = c.clock()
 	}
-	wall := c.wallStamp()
+	wall := c.wallTimestamp()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w, out, err := c.proposeLocked(caller, p, op, seen, now, wall, new(sync.WaitGroup))
@@ -260,7 +260,7 @@ func (c *lockedCore) proposeAll(
 ) []*inflightOp {
 	waiters := make([]*inflightOp, len(writes))
 	now := c.clock()
-	wall := c.wallStamp()
+	wall := c.wallTimestamp()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -278,7 +278,7 @@ func (c *lockedCore) proposeAll(
 // core has accepted the write and onComplete will be called. Otherwise nothing took effect, and the caller can use
 // propose to get the error.
 func (c *lockedCore) proposeBlind(caller rpc.Caller, p partition.ID, op *partition.Op, onComplete func(replica.Completion)) bool {
-	wall := c.wallStamp()
+	wall := c.wallTimestamp()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -290,14 +290,14 @@ func (c *lockedCore) proposeBlind(caller rpc.Caller, p partition.ID, op *partiti
 	return w != nil
 }
 
-func (c *lockedCore) wallStamp() partition.Stamp {
-	return partition.Stamp(c.cfg.TrustedWallClock().UnixMicro())
+func (c *lockedCore) wallTimestamp() partition.Timestamp {
+	return partition.Timestamp(c.cfg.TrustedWallClock().UnixMicro())
 }
 
 // proposeLocked passes a write to the core, with the same results as propose, and adds an accepted operation to done.
 // The caller must call dispatchLocked afterwards.
 func (c *lockedCore) proposeLocked(
-	caller rpc.Caller, p partition.ID, op *partition.Op, seen replica.Lookup, now health.Instant, wall partition.Stamp, done *sync.WaitGroup,
+	caller rpc.Caller, p partition.ID, op *partition.Op, seen replica.Lookup, now health.Instant, wall partition.Timestamp, done *sync.WaitGroup,
 ) (*inflightOp, partition.Outcome, error) {
 	if c.stopErr != nil {
 		return nil, partition.Outcome{}, c.stopErr
@@ -322,7 +322,7 @@ func (c *lockedCore) step(
 	caller rpc.Caller, s *txn.Step, lookups replica.StepLookups, clear *clearTerm, done *sync.WaitGroup,
 ) (w *inflightOp, err error) {
 	now := c.clock()
-	wall := c.wallStamp()
+	wall := c.wallTimestamp()
 	err = c.query(func(core *replica.Node) error {
 		w, err = c.inflight.admit(caller, s.Partition, s.Size()+len(lookups.Key.Record.Value), true, backlogStep(s))
 		if err != nil {

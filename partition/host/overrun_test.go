@@ -30,7 +30,7 @@ func TestStatusReportsABacklogOfReceipts(t *testing.T) {
 		w, _ := meteredNode(t, 1)
 		defer w.close()
 		h := w.node(1)
-		_, err := h.Transact(t.Context(), &txn.Request{Lines: []txn.Line{putLine("k", "v")}, IdempotencyKey: "once"})
+		_, err := h.Transact(t.Context(), &txn.Request{Operations: []txn.Operation{putLine("k", "v")}, IdempotencyKey: "once"})
 		succeed(t, err)
 
 		synctest.Wait()

@@ -283,7 +283,7 @@ func TestPacerObservesOnlyClientLatency(t *testing.T) {
 		defer closeAll()
 
 		put := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}
-		resolve := &txn.Step{Kind: txn.Resolve, Term: h.Map().Table[0].Term, Line: txn.Line{Op: partition.Op{Key: put.Key}}}
+		resolve := &txn.Step{Kind: txn.Resolve, Term: h.Map().Rows[0].Term, Operation: txn.Operation{Op: partition.Op{Key: put.Key}}}
 		serve := func(q rpc.Call) func() {
 			return func() {
 				head, rest := rpc.EncodeRequest(q)
@@ -301,7 +301,7 @@ func TestPacerObservesOnlyClientLatency(t *testing.T) {
 			{"a write", func() { h.do(t, put.Kind, "k", put.Value) }, [...]int64{0, 1, 0, 0, 0}},
 			{"a large write", func() { h.do(t, put.Kind, "k", make([]byte, 1<<20)) }, [...]int64{0, 0, 0, 0, 0}},
 			{"a batch", func() { h.Batch(t.Context(), []*partition.Request{{Op: put}}) }, [...]int64{0, 0, 1, 0, 0}},
-			{"a transaction", func() { h.Transact(t.Context(), &txn.Request{Lines: []txn.Line{{Op: put}}}) }, [...]int64{0, 0, 0, 1, 0}},
+			{"a transaction", func() { h.Transact(t.Context(), &txn.Request{Operations: []txn.Operation{{Op: put}}}) }, [...]int64{0, 0, 0, 1, 0}},
 			{"a step of another node", serve(&rpc.Steps{Steps: []*txn.Step{resolve}}), [...]int64{0, 0, 0, 0, 1}},
 			{"a restore", func() { h.Batch(t.Context(), []*partition.Request{{Op: put, Background: true}}) }, [...]int64{0, 0, 0, 0, 0}},
 			{"a listing", func() { h.List(t.Context(), partition.Listing{Bytes: 1 << 10}) }, [...]int64{0, 0, 0, 0, 0}},

@@ -12,13 +12,13 @@ import (
 // Map returns the latest partition map that the Host has adopted, or nil before the first one.
 func (h *Host) Map() *partition.Map { return h.router.Map() }
 
-// NextStamp returns the value to propose as the map's next closed timestamp; see router.Router.NextStamp. Call it only
+// NextTimestamp returns the value to propose as the map's next closed timestamp; see router.Router.NextTimestamp. Call it only
 // when Map is not nil.
-func (h *Host) NextStamp() partition.Stamp { return h.router.NextStamp() }
+func (h *Host) NextTimestamp() partition.Timestamp { return h.router.NextTimestamp() }
 
 // watchMap adopts every map that the cluster publishes.
 func (h *Host) watchMap(ctx context.Context) {
-	var seen partition.Version
+	var seen partition.RingVersion
 	isNew := func(m *partition.Map) bool { return m.Version > seen }
 	for {
 		m, err := h.cfg.Cluster.WaitFor(ctx, isNew)
@@ -41,15 +41,15 @@ func (h *Host) adoptMap() {
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		old := h.router.Routes()
 		if old.Map == nil {
-			h.replicas.init(len(m.Table))
-			h.core.inflight.partitionBytes = make([]int64, len(m.Table))
+			h.replicas.init(len(m.Rows))
+			h.core.inflight.partitionBytes = make([]int64, len(m.Rows))
 		} else if m.Version <= old.Version {
 			return
 		}
 
 		core.SetMap(m, now)
 		h.core.watched.endOldTerms(m)
-		if old.Map != nil && m.Stamp > old.Stamp {
+		if old.Map != nil && m.Timestamp > old.Timestamp {
 			h.changefeeds.refreshLocked()
 		}
 		h.totals.countTakenOver(h.cfg.Self, old.Map, m)
@@ -69,7 +69,7 @@ func (h *Host) proposeChanges(ctx context.Context) {
 	for changes := range h.changes.all(ctx) {
 		var backoff router.Backoff
 		for {
-			err := h.cfg.Cluster.ChangeCopies(ctx, changes)
+			err := h.cfg.Cluster.ChangeReplicas(ctx, changes)
 			if err == nil {
 				break
 			}
@@ -86,9 +86,9 @@ func (h *Host) proposeChanges(ctx context.Context) {
 	}
 }
 
-// closeStamp raises the closed timestamp in the map, and adopts the new map.
-func (h *Host) closeStamp(ctx context.Context, s partition.Stamp) error {
-	err := h.cfg.Cluster.CloseStamp(ctx, s)
+// closeTimestamp raises the closed timestamp in the map, and adopts the new map.
+func (h *Host) closeTimestamp(ctx context.Context, s partition.Timestamp) error {
+	err := h.cfg.Cluster.CloseTimestamp(ctx, s)
 	if err == nil {
 		h.adoptMap()
 	}

@@ -39,13 +39,15 @@ func TestMultiKeyRequestsReadDiskConcurrently(t *testing.T) {
 			"a restore": func() {
 				restores := make([]*partition.Request, 40)
 				for i := range restores {
-					op := partition.Op{Kind: partition.OpRestore, Key: n.key(491 * i), Stamp: 1, Condition: partition.Condition{IfAbsent: true}}
+					op := partition.Op{Kind: partition.OpRestore, Key: n.key(491 * i), Timestamp: 1, Condition: partition.Condition{IfAbsent: true}}
 					restores[i] = &partition.Request{Op: op}
 				}
 				n.batch(1, restores...)
 			},
-			"a transaction that reads":  func() { n.transactOnSessions(1, txn.Line{Get: true}) },
-			"a transaction that writes": func() { n.transactOnSessions(2, txn.Line{Op: partition.Op{Kind: partition.OpPut, KeepEnd: true}}) },
+			"a transaction that reads": func() { n.transactOnSessions(1, txn.Operation{Get: true}) },
+			"a transaction that writes": func() {
+				n.transactOnSessions(2, txn.Operation{Op: partition.Op{Kind: partition.OpPut, KeepExpiry: true}})
+			},
 			"a follower's deletes": func() {
 				deletes := make([]replica.Write, 2000)
 				for i := range deletes {
@@ -105,13 +107,13 @@ func (n *coldNode) expectConcurrentReads(name string, loop func()) {
 }
 
 // transactOnSessions executes a transaction that has such a line for each of many sessions.
-func (n *coldNode) transactOnSessions(first int, line txn.Line) {
-	lines := make([]txn.Line, txn.MaxLines)
+func (n *coldNode) transactOnSessions(first int, line txn.Operation) {
+	lines := make([]txn.Operation, txn.MaxLines)
 	for i := range lines {
 		lines[i] = line
 		lines[i].Op.Key = n.key(first + n.sessions/len(lines)*i)
 	}
-	if _, err := n.node(1).Transact(n.t.Context(), &txn.Request{Lines: lines}); err != nil {
+	if _, err := n.node(1).Transact(n.t.Context(), &txn.Request{Operations: lines}); err != nil {
 		n.t.Error(err)
 	}
 }

@@ -12,23 +12,23 @@ func TestRestoreKeepsVersions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
-		old := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("old")}).Stamp
-		late := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("late")}).Stamp
-		restore := partition.Op{Kind: partition.OpRestore, Key: []byte("k"), Value: []byte("old"), Stamp: old}
-		if out := w.write(2, restore); !out.Failed || out.Stamp != late {
+		old := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("old")}).Timestamp
+		late := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("late")}).Timestamp
+		restore := partition.Op{Kind: partition.OpRestore, Key: []byte("k"), Value: []byte("old"), Timestamp: old}
+		if out := w.write(2, restore); !out.Failed || out.Timestamp != late {
 			t.Errorf("over a later value: got %+v, want that it stays", out)
 		}
 		w.del(1, "k")
 		for range 2 {
-			if out := w.write(3, restore); out.Failed || out.Stamp != old {
+			if out := w.write(3, restore); out.Failed || out.Timestamp != old {
 				t.Errorf("over nothing, or itself: got %+v, want version %d", out, old)
 			}
 		}
 		w.expect(1, "k", "old")
-		restore.Value, restore.Stamp = []byte("late"), late+1_000_000_000
+		restore.Value, restore.Timestamp = []byte("late"), late+1_000_000_000
 		w.write(2, restore)
-		if out := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("k")}); out.Stamp <= restore.Stamp {
-			t.Errorf("a put after version %d has version %d", restore.Stamp, out.Stamp)
+		if out := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("k")}); out.Timestamp <= restore.Timestamp {
+			t.Errorf("a put after version %d has version %d", restore.Timestamp, out.Timestamp)
 		}
 	})
 }
@@ -39,10 +39,10 @@ func TestRestoreOverwritesTombstone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := standaloneWithTombstones(t)
 		defer w.close()
-		old := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("old")}).Stamp
+		old := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("old")}).Timestamp
 		w.del(1, "k")
-		out := w.write(1, partition.Op{Kind: partition.OpRestore, Key: []byte("k"), Value: []byte("old"), Stamp: old})
-		if out.Failed || out.Stamp <= old {
+		out := w.write(1, partition.Op{Kind: partition.OpRestore, Key: []byte("k"), Value: []byte("old"), Timestamp: old})
+		if out.Failed || out.Timestamp <= old {
 			t.Errorf("got %+v, want a version above %d: a node that joins may bring a value from before the delete", out, old)
 		}
 		w.expect(1, "k", "old")

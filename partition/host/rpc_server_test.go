@@ -52,7 +52,7 @@ func TestFastPathDeclinesConditionalExpiringAndOldTermWrites(t *testing.T) {
 		write := func(counter uint64, change func(op *partition.Op)) []byte {
 			op := partition.Op{
 				Kind: partition.OpPut, Key: []byte("k"), Value: partition.Content{Bytes: []byte("v")}.Value(),
-				ID: partition.OpID{Node: 2, Incarnation: 1, Counter: counter}, Attempt: 1, Term: h.Map().Table[0].Term,
+				ID: partition.OpID{Node: 2, Incarnation: 1, Counter: counter}, Attempt: 1, Term: h.Map().Rows[0].Term,
 			}
 			change(&op)
 			request, value := rpc.EncodeRequest(&rpc.Write{Op: op})
@@ -76,7 +76,7 @@ func TestFastPathDeclinesConditionalExpiringAndOldTermWrites(t *testing.T) {
 			t.Error("a write was taken without a respond function")
 		}
 
-		var first partition.Stamp
+		var first partition.Timestamp
 		for attempt := range 2 { // the retry gets its outcome from the log
 			if _, taken := h.ServeAtOnce(t.Context(), plain, respond); !taken {
 				parts, _ := h.Serve(t.Context(), 2, plain)
@@ -84,13 +84,13 @@ func TestFastPathDeclinesConditionalExpiringAndOldTermWrites(t *testing.T) {
 			}
 
 			q := new(rpc.Write)
-			if err := rpc.DecodeResponse(q, bytes.Join(<-replies, nil)); err != nil || q.Outcome.Stamp == 0 {
+			if err := rpc.DecodeResponse(q, bytes.Join(<-replies, nil)); err != nil || q.Outcome.Timestamp == 0 {
 				t.Fatalf("attempt %d: %+v, %v", attempt, q.Outcome, err)
 			}
 			if first == 0 {
-				first = q.Outcome.Stamp
-			} else if q.Outcome.Stamp != first {
-				t.Errorf("the write was executed twice: %v, then %v", first, q.Outcome.Stamp)
+				first = q.Outcome.Timestamp
+			} else if q.Outcome.Timestamp != first {
+				t.Errorf("the write was executed twice: %v, then %v", first, q.Outcome.Timestamp)
 			}
 		}
 	})

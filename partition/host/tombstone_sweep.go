@@ -29,7 +29,7 @@ type sweeper struct {
 	write    func(context.Context, partition.Op) (partition.Outcome, partition.Info, error)
 	logger   *slog.Logger
 
-	swept partition.Version // the ring version of the last complete sweep
+	swept partition.RingVersion // the ring version of the last complete sweep
 }
 
 // sweep removes the remaining tombstones, if the map has changed since the last complete sweep.
@@ -40,14 +40,14 @@ func (s *sweeper) sweep(ctx context.Context) {
 	}
 
 	clean := true
-	for i := range routes.Table {
+	for i := range routes.Rows {
 		if s.routes().KeepsTombstones(s.maxPeers) {
 			return
 		}
 
 		p := partition.ID(i)
 		slot := s.replicas.slot(p)
-		if slot == noSlot || routes.Table[p].Primary != s.self {
+		if slot == noSlot || routes.Rows[p].Primary != s.self {
 			continue
 		}
 

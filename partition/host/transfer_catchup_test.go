@@ -65,7 +65,7 @@ func TestCatchUpSendsOnlyMissedKeys(t *testing.T) {
 		w.del(1, "cold7")
 
 		w.shared.place(spread(2, 1, 3))
-		w.wait(10*time.Second, "node 2 is primary", func() bool { return w.shared.latest().Table[0].Primary == 2 })
+		w.wait(10*time.Second, "node 2 is primary", func() bool { return w.shared.latest().Rows[0].Primary == 2 })
 		w.start(2, w.kill(2), 2)
 		stop := w.writeHotKey(4)
 		time.Sleep(10 * time.Second)

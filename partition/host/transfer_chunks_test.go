@@ -71,8 +71,8 @@ func TestSnapshotTransferHasEachRecordOnceInBoundedChunks(t *testing.T) {
 			}
 			bytes += stateSize(&v)
 			keys = append(keys, string(v.Key))
-			if !v.Found || v.Stamp == 0 {
-				t.Errorf("%s: %+v", v.Key, v.Stamp)
+			if !v.Found || v.Timestamp == 0 {
+				t.Errorf("%s: %+v", v.Key, v.Timestamp)
 			}
 			if v.Key[0] == 'k' && (len(v.Value) != large || fmt.Sprintf("key%02d", v.Value[0]) != string(v.Key)) {
 				t.Errorf("%s has the wrong value", v.Key)
@@ -230,11 +230,11 @@ func TestDeltaForInSyncReplicaFitsOneMessage(t *testing.T) {
 			key, value := make([]byte, c.key), make([]byte, c.value)
 			for range maxPartitionBytes / (c.key + c.value + inflightOverhead) {
 				chunk.Head.Records = append(chunk.Head.Records, partition.LogRecord{
-					ID: label, Kind: partition.EntryPut, Key: key, Stamp: math.MaxUint64 >> 1,
+					ID: label, Kind: partition.EntryPut, Key: key, Timestamp: math.MaxUint64 >> 1,
 					Op: partition.OpID{Node: math.MaxUint64, Incarnation: 1 << 20, Counter: 1 << 40},
 				})
 				chunk.Values = append(chunk.Values, partition.KeyState{
-					Key: key, Found: true, Record: partition.Record{Stamp: math.MaxUint64 >> 1, Value: value},
+					Key: key, Found: true, Record: partition.Record{Timestamp: math.MaxUint64 >> 1, Value: value},
 				})
 			}
 			if got, limit := len(slices.Concat(replica.EncodeMessage(chunk)...)), partition.Bulk.MaxBody(); got > limit {

@@ -96,7 +96,7 @@ func TestTransactionDeletesExpiredKeysTogether(t *testing.T) {
 		n.fsyncTime.Store(int64(fsync))
 		n.disk.IsCold.Store(false)
 		start := time.Now()
-		n.transactOnSessions(0, txn.Line{Op: partition.Op{Kind: partition.OpPut, Condition: partition.Condition{IfAbsent: true}}})
+		n.transactOnSessions(0, txn.Operation{Op: partition.Op{Kind: partition.OpPut, Condition: partition.Condition{IfAbsent: true}}})
 
 		if fsyncs := time.Since(start) / fsync; fsyncs > 16 {
 			t.Errorf("%d lines have waited for %d fsyncs", txn.MaxLines, fsyncs)
@@ -121,7 +121,7 @@ func TestTransactionTreatsExpiredKeysAsAbsent(t *testing.T) {
 		create := putLine("old", "new")
 		create.Op.Condition.IfAbsent = true
 		lines := append(getLines("large", "stale"), create, putLine("anchor", "v"))
-		resp, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: lines})
+		resp, err := w.node(1).Transact(t.Context(), &txn.Request{Operations: lines})
 		succeed(t, err)
 
 		if string(resp.Results[0].Value) != large || resp.Results[1].Existed {

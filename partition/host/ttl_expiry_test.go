@@ -62,8 +62,8 @@ func TestTTLExpiresValuesOnTime(t *testing.T) {
 		}
 
 		res, err := w.node(1).Get(context.Background(), []byte("renewed"), 64<<10)
-		if err != nil || res.Record.Stamp != renewed.Stamp || !renewed.Existed {
-			t.Errorf("a renewed value has the version %d, %v, and before %+v", res.Record.Stamp, err, renewed)
+		if err != nil || res.Record.Timestamp != renewed.Timestamp || !renewed.Existed {
+			t.Errorf("a renewed value has the version %d, %v, and before %+v", res.Record.Timestamp, err, renewed)
 		}
 		res.Close()
 		if out := w.write(1, partition.Op{Kind: partition.OpRenew, Key: []byte("short"), TTL: time.Hour}); !out.Failed {
@@ -73,7 +73,7 @@ func TestTTLExpiresValuesOnTime(t *testing.T) {
 		time.Sleep(2*pruneInterval + maxWriteDelay)
 		for n := id(1); n <= 3; n++ {
 			left := 0
-			for p := range w.shared.latest().Table {
+			for p := range w.shared.latest().Rows {
 				left += len(w.records(n, partition.ID(p)))
 			}
 			if left != 2 || w.indexedExpiries(n) != 1 {
@@ -166,7 +166,7 @@ func TestPutCanKeepTTL(t *testing.T) {
 		w.put(1, "for ever", "v1")
 		time.Sleep(30 * time.Second)
 		for _, key := range []string{"session", "for ever", "new"} {
-			w.write(2, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("v2"), KeepEnd: true})
+			w.write(2, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("v2"), KeepExpiry: true})
 			w.expect(3, key, "v2")
 		}
 		time.Sleep(31 * time.Second)

@@ -14,7 +14,7 @@ import (
 // is read only once, even if the write needs several attempts: reading a large value takes so long that other writes to
 // the partition would invalidate every attempt.
 type renewedValue struct {
-	stamp    partition.Stamp // 0: nothing is loaded
+	stamp    partition.Timestamp // 0: nothing is loaded
 	bytes    []byte
 	reserved int64 // bytes reserved in executor.replies
 }
@@ -22,7 +22,7 @@ type renewedValue struct {
 // load fills in the value that was left out of seen.Record. It reuses the loaded value if the timestamp is unchanged.
 func (v *renewedValue) load(ex *executor, caller rpc.Caller, p partition.ID, key []byte, seen *replica.Lookup) error {
 	size := seen.Record.LeftOut
-	if v.stamp != seen.Record.Stamp {
+	if v.stamp != seen.Record.Timestamp {
 		v.release(ex.replies)
 		var err error
 		v.reserved, err = ex.replies.reserve(caller, size)
@@ -35,11 +35,11 @@ func (v *renewedValue) load(ex *executor, caller rpc.Caller, p partition.ID, key
 			return err
 		}
 		defer res.Close()
-		if res.Record.Stamp != seen.Record.Stamp {
+		if res.Record.Timestamp != seen.Record.Timestamp {
 			return errBusyKey
 		}
 
-		v.stamp = res.Record.Stamp
+		v.stamp = res.Record.Timestamp
 		v.bytes = bytes.Clone(res.Record.Value)
 	}
 

@@ -18,7 +18,7 @@ import (
 const hotKey = "stock/tea"
 
 func newOrder(key, stock string) *txn.Request {
-	return &txn.Request{IdempotencyKey: key, Lines: []txn.Line{putLine(key, "tea"), putLine(hotKey, stock)}}
+	return &txn.Request{IdempotencyKey: key, Operations: []txn.Operation{putLine(key, "tea"), putLine(hotKey, stock)}}
 }
 
 // orderHedged sends an order as the clients do: one more copy after each third of the deadline, until one succeeds.
@@ -107,7 +107,7 @@ func TestCancelledTransactionLeavesTheQueue(t *testing.T) {
 			var caller sync.WaitGroup
 			caller.Go(func() {
 				req := newOrder("orders/1", "less")
-				req.Lines = append(req.Lines, putLine("till", "more")) // it holds this key while it waits
+				req.Operations = append(req.Operations, putLine("till", "more")) // it holds this key while it waits
 				_, err := w.node(coordinator).Transact(ctx, req)
 				wantOnly(t, err, partition.ErrUnavailable)
 			})

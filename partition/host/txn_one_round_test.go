@@ -21,11 +21,11 @@ type countedLooks struct {
 	rounds int
 }
 
-func (c *countedLooks) Look(looks []txn.Look) {
+func (c *countedLooks) ReadOptimistically(looks []txn.OptimisticRead) {
 	if c.rounds++; c.rounds == 1 && c.before != nil {
 		c.before()
 	}
-	c.Cluster.Look(looks)
+	c.Cluster.ReadOptimistically(looks)
 }
 
 func (w *world) session(coordinator id) txn.Cluster {
@@ -41,7 +41,7 @@ func (w *world) session(coordinator id) txn.Cluster {
 func (w *world) expectRounds(coordinator id, want int, before func()) {
 	w.t.Helper()
 	c := &countedLooks{Cluster: w.session(coordinator), before: before}
-	resp, err := txn.Execute(c, &txn.Request{Lines: getLines("a", "b", "brief", "missing", w.keyIn(0), w.keyIn(1))})
+	resp, err := txn.Execute(c, &txn.Request{Operations: getLines("a", "b", "brief", "missing", w.keyIn(0), w.keyIn(1))})
 	if err != nil || !resp.Unlocked || c.rounds != want {
 		w.t.Errorf("through node %d: got %+v, %v in %d rounds; want no locks and %d rounds", coordinator, resp, err, c.rounds, want)
 	}
@@ -72,8 +72,8 @@ func TestOptimisticReadTakesTwoRoundsOnceAfterAnyKindOfWrite(t *testing.T) {
 		for _, op := range []partition.Op{
 			{Kind: partition.OpPut, Key: []byte("a")},
 			{Kind: partition.OpDelete, Key: []byte("a")},
-			{Kind: partition.OpRestore, Key: []byte("a"), Stamp: 5},
-			{Kind: partition.OpImport, Key: []byte("missing"), Stamp: 5},
+			{Kind: partition.OpRestore, Key: []byte("a"), Timestamp: 5},
+			{Kind: partition.OpImport, Key: []byte("missing"), Timestamp: 5},
 			{Kind: partition.OpRenew, Key: []byte("brief"), TTL: 2 * time.Second},
 		} {
 			time.Sleep(broadcastTime)
@@ -110,8 +110,8 @@ func (w *rollbackWorld) restoreImagesInSameTerm() {
 	w.isolate(3, true)
 	w.edit = func(*Config) {
 		w.shared.change(func(m *partition.Map) {
-			for p := range m.Table {
-				m.Table[p].Term = old.Table[p].Term
+			for p := range m.Rows {
+				m.Rows[p].Term = old.Rows[p].Term
 			}
 		})
 		time.Sleep(raftLatency)
@@ -124,7 +124,7 @@ func (w *rollbackWorld) restoreImagesInSameTerm() {
 // resetPartition empties partition 1, whose primary keeps running.
 func (w *rollbackWorld) resetPartition() {
 	w.shared.change(func(m *partition.Map) {
-		row := &m.Table[1]
+		row := &m.Rows[1]
 		row.Epoch, row.Term, row.ResetAt = partition.Epoch(m.Version), partition.Term(m.Version), m.Version
 		row.InSync = []id{row.Primary}
 	})
@@ -145,8 +145,8 @@ func (loss logLoss) readAcrossTransaction(t *testing.T) (values string) {
 			if loss.duringRead {
 				loss.lose(w)
 			}
-			lines := []txn.Line{putLine(first, "new"), putLine(second, "new")}
-			if _, err := w.node(1).Transact(w.t.Context(), &txn.Request{Lines: lines}); err != nil {
+			lines := []txn.Operation{putLine(first, "new"), putLine(second, "new")}
+			if _, err := w.node(1).Transact(w.t.Context(), &txn.Request{Operations: lines}); err != nil {
 				w.t.Fatal(err)
 			}
 			for i := range 4 * lostWrites { // let the logs outgrow the lost logs
@@ -154,7 +154,7 @@ func (loss logLoss) readAcrossTransaction(t *testing.T) (values string) {
 			}
 		}
 
-		resp, err := txn.Execute(&slowFirstLook{w.session(3), between}, &txn.Request{Lines: getLines(first, second)})
+		resp, err := txn.Execute(&slowFirstLook{w.session(3), between}, &txn.Request{Operations: getLines(first, second)})
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -199,7 +199,7 @@ func TestOptimisticReadFallsBackToLocksIfKeyIsWrittenDuringStoreRead(t *testing.
 		defer w.close()
 
 		isArmed.Store(true)
-		resp, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: getLines("k", "later")})
+		resp, err := w.node(1).Transact(t.Context(), &txn.Request{Operations: getLines("k", "later")})
 		if err != nil || resp.Unlocked || string(resp.Results[0].Value) != "new" {
 			t.Errorf("got %+v, %v; want the new values, read with locks", resp, err)
 		}

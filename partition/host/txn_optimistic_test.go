@@ -38,17 +38,17 @@ func (w *world) mustWrite(op partition.Op) partition.Outcome {
 	return out
 }
 
-func getLines(keys ...string) (lines []txn.Line) {
+func getLines(keys ...string) (lines []txn.Operation) {
 	for _, key := range keys {
-		lines = append(lines, txn.Line{Op: partition.Op{Key: []byte(key)}, Get: true})
+		lines = append(lines, txn.Operation{Op: partition.Op{Key: []byte(key)}, Get: true})
 	}
 	return lines
 }
 
 // With an idempotency key, the same operations take locks, which gives the response to compare with.
 func TestOptimisticReadWritesNothingAndMatchesLockedRead(t *testing.T) {
-	check := func(key string, exists bool) txn.Line {
-		return txn.Line{Op: partition.Op{Key: []byte(key), Condition: partition.Condition{IfPresent: exists, IfAbsent: !exists}}}
+	check := func(key string, exists bool) txn.Operation {
+		return txn.Operation{Op: partition.Op{Key: []byte(key), Condition: partition.Condition{IfPresent: exists, IfAbsent: !exists}}}
 	}
 	failedGet := check("brief", false)
 	failedGet.Get = true
@@ -58,7 +58,7 @@ func TestOptimisticReadWritesNothingAndMatchesLockedRead(t *testing.T) {
 		w.put(1, "huge", strings.Repeat("x", txn.MaxValueBytes+1))
 		entries := func() int64 { return w.node(1).Status().Totals.EntriesSent + w.node(2).Status().Totals.EntriesSent }
 
-		for name, lines := range map[string][]txn.Line{
+		for name, lines := range map[string][]txn.Operation{
 			"gets":           getLines("b", "missing", "brief", "a"),
 			"checks":         {check("huge", true), check("brief", true), check("missing", false)},
 			"failed lines":   append(getLines("b"), check("a", false), failedGet, check("missing", true)),
@@ -66,10 +66,10 @@ func TestOptimisticReadWritesNothingAndMatchesLockedRead(t *testing.T) {
 			"over the limit": getLines("a", "b", "brief", "large"),
 			"one over it":    getLines("a", "huge"),
 		} {
-			want, wantErr := w.node(1).Transact(w.t.Context(), &txn.Request{Lines: lines, IdempotencyKey: name})
+			want, wantErr := w.node(1).Transact(w.t.Context(), &txn.Request{Operations: lines, IdempotencyKey: name})
 			for _, via := range []id{1, 2} {
 				before := entries()
-				got, err := w.node(via).Transact(w.t.Context(), &txn.Request{Lines: lines})
+				got, err := w.node(via).Transact(w.t.Context(), &txn.Request{Operations: lines})
 				if !errors.Is(err, wantErr) || got.Committed != want.Committed || !slices.EqualFunc(got.Results, want.Results, isSameResult) {
 					w.t.Errorf("%s through %d: got %.500s, %v; want %.500s, %v", name, via, fmt.Sprint(got), err, fmt.Sprint(want), wantErr)
 				}
@@ -95,11 +95,11 @@ type interruptedLooks struct {
 
 func (interruptedLooks) KnownCommit(partition.ID) txn.KnownCommit { return txn.KnownCommit{} }
 
-func (c interruptedLooks) Look(looks []txn.Look) {
+func (c interruptedLooks) ReadOptimistically(looks []txn.OptimisticRead) {
 	if !looks[0].IsFirst() {
 		c.between()
 	}
-	c.Cluster.Look(looks)
+	c.Cluster.ReadOptimistically(looks)
 }
 
 func TestOptimisticReadDetectsWritesThatKeepTheVersion(t *testing.T) {
@@ -119,7 +119,7 @@ func TestOptimisticReadDetectsWritesThatKeepTheVersion(t *testing.T) {
 		"a version is restored": {between: func(w *world) {
 			old, _ := w.node(1).Get(w.t.Context(), []byte("a"), 0)
 			w.del(1, "a")
-			w.mustWrite(partition.Op{Kind: partition.OpRestore, Key: []byte("a"), Value: []byte("1"), Stamp: old.Record.Stamp})
+			w.mustWrite(partition.Op{Kind: partition.OpRestore, Key: []byte("a"), Value: []byte("1"), Timestamp: old.Record.Timestamp})
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -129,7 +129,7 @@ func TestOptimisticReadDetectsWritesThatKeepTheVersion(t *testing.T) {
 					w.t.Fatal(err)
 				}
 
-				resp, err := txn.Execute(interruptedLooks{s, func() { c.between(w) }}, &txn.Request{Lines: getLines("a", "b", "brief", "missing")})
+				resp, err := txn.Execute(interruptedLooks{s, func() { c.between(w) }}, &txn.Request{Operations: getLines("a", "b", "brief", "missing")})
 				if err != nil || !resp.Committed || resp.Unlocked != c.unlocked {
 					w.t.Errorf("got %+v, %v; want unlocked: %v", resp, err, c.unlocked)
 				}
@@ -140,8 +140,8 @@ func TestOptimisticReadDetectsWritesThatKeepTheVersion(t *testing.T) {
 
 // The expirer may be far behind, so an optimistic read must check the expiry itself.
 func TestOptimisticReadOmitsExpiredValue(t *testing.T) {
-	exists := txn.Line{Op: partition.Op{Key: []byte("fleeting"), Condition: partition.Condition{IfPresent: true}}}
-	for name, line := range map[string]txn.Line{"get": getLines("fleeting")[0], "check": exists} {
+	exists := txn.Operation{Op: partition.Op{Key: []byte("fleeting"), Condition: partition.Condition{IfPresent: true}}}
+	for name, line := range map[string]txn.Operation{"get": getLines("fleeting")[0], "check": exists} {
 		t.Run(name, func(t *testing.T) {
 			withLookWorld(t, func(w *world) {
 				for _, via := range []id{1, 2} {
@@ -149,7 +149,7 @@ func TestOptimisticReadOmitsExpiredValue(t *testing.T) {
 					w.putWithTTL(1, "fleeting", "v", ttl)
 					time.Sleep(ttl)
 
-					resp, err := w.node(via).Transact(w.t.Context(), &txn.Request{Lines: append(getLines("a"), line)})
+					resp, err := w.node(via).Transact(w.t.Context(), &txn.Request{Operations: append(getLines("a"), line)})
 					if err != nil || resp.Results[1].Existed {
 						w.t.Errorf("through %d: got %+v, %v", via, resp, err)
 					}
@@ -174,14 +174,14 @@ type slowFirstLook struct {
 	between func()
 }
 
-func (c *slowFirstLook) Look(looks []txn.Look) {
+func (c *slowFirstLook) ReadOptimistically(looks []txn.OptimisticRead) {
 	if c.between != nil {
-		c.Cluster.Look(looks[:1])
+		c.Cluster.ReadOptimistically(looks[:1])
 		c.between()
 		c.between = nil
 		looks = looks[1:]
 	}
-	c.Cluster.Look(looks)
+	c.Cluster.ReadOptimistically(looks)
 }
 
 // A transaction changes two keys after a reader has read the first. That key's primary, node 1, then forgets the write
@@ -231,8 +231,8 @@ func TestOptimisticReadStaysAtomicWhenPrimaryChanges(t *testing.T) {
 
 				keys := []string{w.keyIn(0), w.keyIn(1)}
 				write := func(value string) {
-					lines := []txn.Line{putLine(keys[0], value), putLine(keys[1], value)}
-					if _, err := w.node(3).Transact(t.Context(), &txn.Request{Lines: lines}); err != nil {
+					lines := []txn.Operation{putLine(keys[0], value), putLine(keys[1], value)}
+					if _, err := w.node(3).Transact(t.Context(), &txn.Request{Operations: lines}); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -243,7 +243,7 @@ func TestOptimisticReadStaysAtomicWhenPrimaryChanges(t *testing.T) {
 					t.Fatal(err)
 				}
 				disturb := func() { c.disturb(w, func() { write("new") }) }
-				resp, err := txn.Execute(&slowFirstLook{s, disturb}, &txn.Request{Lines: getLines(keys...)})
+				resp, err := txn.Execute(&slowFirstLook{s, disturb}, &txn.Request{Operations: getLines(keys...)})
 				if err != nil || string(resp.Results[0].Value) != "new" || string(resp.Results[1].Value) != "new" {
 					t.Errorf("got %+v, %v", resp, err)
 				}

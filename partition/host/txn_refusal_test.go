@@ -16,7 +16,7 @@ func TestFailedTransactionReportsLowestKeyConflictIfKeyIsAvailable(t *testing.T)
 		w.shared.place(func(p int) []id { return []id{id(1 + p)} })
 		w.waitUntilPlaced(10 * time.Second)
 
-		createExisting := func(key string, p partition.ID) txn.Line {
+		createExisting := func(key string, p partition.ID) txn.Operation {
 			for partition.Of([]byte(key), 2) != p {
 				key += "+"
 			}
@@ -25,13 +25,13 @@ func TestFailedTransactionReportsLowestKeyConflictIfKeyIsAvailable(t *testing.T)
 			line.Op.Condition.IfAbsent = true
 			return line
 		}
-		lines := []txn.Line{createExisting("a", 1), createExisting("b", 0)}
+		lines := []txn.Operation{createExisting("a", 1), createExisting("b", 0)}
 		lowest := string(lines[0].Op.Key)
 
 		expect := func(when, idempotencyKey string, isNamed bool, within time.Duration) {
 			t.Helper()
 			start := time.Now()
-			resp, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: lines, IdempotencyKey: idempotencyKey})
+			resp, err := w.node(1).Transact(t.Context(), &txn.Request{Operations: lines, IdempotencyKey: idempotencyKey})
 			took := time.Since(start)
 			if err != nil || resp.Results[0].Failed != isNamed || !resp.Results[1].Failed || took > within {
 				t.Errorf("%s: got %+v, %v after %v", when, resp.Results, err, took)
@@ -74,12 +74,12 @@ func TestFailedTransactionDoesNotWaitForStalledLocalWrite(t *testing.T) {
 
 		expect := func(when string, condition partition.Condition, within time.Duration) {
 			t.Helper()
-			lines := []txn.Line{putLine("a", "new"), putLine("b", "new")}
+			lines := []txn.Operation{putLine("a", "new"), putLine("b", "new")}
 			lines[0].Op.Condition = condition
 			lines[1].Op.Condition.IfAbsent = true
 
 			start := time.Now()
-			resp, err := w.node(1).Transact(t.Context(), &txn.Request{Lines: lines})
+			resp, err := w.node(1).Transact(t.Context(), &txn.Request{Operations: lines})
 			took := time.Since(start)
 			if err != nil || resp.Results[0].Failed || !resp.Results[1].Failed || took > within {
 				t.Errorf("%s: got %+v, %v after %v", when, resp.Results, err, took)

@@ -69,11 +69,11 @@ func (ex *executor) startSteps(caller rpc.Caller, steps []*txn.Step, budget int,
 	var deleting sync.WaitGroup
 	var prefetch prefetcher
 	for i, s := range steps {
-		prefetch.step(len(steps)-i, func(ahead int) { ex.replicas.warm(steps[i+ahead].Partition, steps[i+ahead].Line.Op.Key) })
+		prefetch.step(len(steps)-i, func(ahead int) { ex.replicas.warm(steps[i+ahead].Partition, steps[i+ahead].Operation.Op.Key) })
 		waiters[i], s.Err = ex.startStep(caller, s, &budget, done)
 		if errors.Is(s.Err, replica.ErrExpired) {
 			expired = append(expired, i)
-			deleting.Go(func() { s.Err = ex.expirer.remove(caller.Context, s.Line.Op.Key) })
+			deleting.Go(func() { s.Err = ex.expirer.remove(caller.Context, s.Operation.Op.Key) })
 		}
 	}
 	deleting.Wait()
@@ -97,7 +97,7 @@ func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done 
 	if err := ex.checkServed(s.Partition); err != nil {
 		return nil, err
 	}
-	if s.Line.Get {
+	if s.Operation.Get {
 		s.MaxBytes = *budget
 	}
 
@@ -105,8 +105,8 @@ func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done 
 	defer renewed.release(ex.replies) // once the core has the value, it counts as in flight
 	for range maxAttempts {
 		lookups, err := ex.readForStep(s)
-		if err == nil && lookups.Key.Record.LeftOut != 0 && s.Line.Op.Kind == partition.OpRenew {
-			err = renewed.load(ex, caller, s.Partition, s.Line.Op.Key, &lookups.Key)
+		if err == nil && lookups.Key.Record.LeftOut != 0 && s.Operation.Op.Kind == partition.OpRenew {
+			err = renewed.load(ex, caller, s.Partition, s.Operation.Op.Key, &lookups.Key)
 		}
 		if err != nil {
 			return nil, err
@@ -117,7 +117,7 @@ func (ex *executor) startStep(caller rpc.Caller, s *txn.Step, budget *int, done 
 			continue // the partition was written meanwhile
 		}
 
-		if s.Line.Get && !errors.Is(err, replica.ErrExpired) {
+		if s.Operation.Get && !errors.Is(err, replica.ErrExpired) {
 			*budget -= len(lookups.Key.Record.Value)
 		}
 		return w, err
@@ -131,10 +131,10 @@ func (ex *executor) readForStep(s *txn.Step) (lookups replica.StepLookups, err e
 		return lookups, nil
 	}
 
-	op := &s.Line.Op
+	op := &s.Operation.Op
 	switch {
 	case !s.HasKey():
-	case s.Line.Get:
+	case s.Operation.Get:
 		lookups.Key, err = ex.readValue(s.Partition, op.Key, s.MaxBytes)
 	case op.NeedsRecord() || op.TTL != 0:
 		lookups.Key, err = ex.readForWrite(s.Partition, op)
@@ -178,7 +178,7 @@ func (ex *executor) oldestIntents(routes *router.Routes, req *rpc.OldestIntents)
 	now := ex.core.clock()
 	return ex.core.query(func(core *replica.Node) error {
 		for i, p := range req.Partitions {
-			req.Deadlines[i], _ = core.OldestIntent(p, routes.Table[p].Term, now) // the deadline is 0 after an error
+			req.Deadlines[i], _ = core.OldestIntent(p, routes.Rows[p].Term, now) // the deadline is 0 after an error
 		}
 		return nil
 	})

@@ -79,7 +79,7 @@ func (ws watched) committed(c replica.CommittedEntry) {
 // endOldTerms ends the watches of partitions whose term has changed in m. If m is nil, it ends all watches.
 func (ws watched) endOldTerms(m *partition.Map) {
 	for p, t := range ws {
-		if m != nil && m.Table[p].Term == t.term {
+		if m != nil && m.Rows[p].Term == t.term {
 			continue
 		}
 		delete(ws, p)

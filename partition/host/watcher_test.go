@@ -40,7 +40,7 @@ func (n *recordingWatcher) read() (list []string, ended bool) {
 
 // watchFirst watches partition 0 in the term of the node's map.
 func (n *node) watchFirst(w watcher) error {
-	term := n.Map().Table[0].Term
+	term := n.Map().Rows[0].Term
 	var err error
 	n.core.withWatchers(func() { err = n.core.watchLocked(0, term, w) })
 	return err

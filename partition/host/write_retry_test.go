@@ -76,7 +76,7 @@ func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 				w.isolate(1, true)
 				w.put(3, "key", "lost, then found")
 				w.expect(3, "key", "lost, then found")
-				if primary := w.shared.latest().Table[0].Primary; primary != 2 {
+				if primary := w.shared.latest().Rows[0].Primary; primary != 2 {
 					t.Errorf("the primary is node %d, want node 2", primary)
 				}
 				w.isolate(1, false)

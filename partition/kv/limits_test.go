@@ -84,7 +84,7 @@ func TestAdmissionCountsLargeValues(t *testing.T) {
 type stuckKeys struct{ *fakeTable }
 
 func (s stuckKeys) Transact(ctx context.Context, req *txn.Request) (txn.Response, error) {
-	if bytes.HasPrefix(req.Lines[0].Op.Key, []byte("stuck")) {
+	if bytes.HasPrefix(req.Operations[0].Op.Key, []byte("stuck")) {
 		<-ctx.Done()
 	}
 	return s.fakeTable.Transact(ctx, req)

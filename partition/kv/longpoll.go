@@ -41,12 +41,12 @@ var (
 // and IfPresent can wait, because a key never returns to an earlier version.
 func writeWait(op *partition.Op) *partition.Wait {
 	c := &op.Condition
-	if c.IfAbsent == c.IfPresent || c.IfStamp != nil {
+	if c.IfAbsent == c.IfPresent || c.IfTimestamp != nil {
 		return nil
 	}
 	w := &partition.Wait{Key: op.Key, Absent: c.IfAbsent, Writes: true}
 	if c.IfPresent {
-		w.Not = []partition.Stamp{0}
+		w.Not = []partition.Timestamp{0}
 	}
 	return w
 }
@@ -56,7 +56,7 @@ func writeWait(op *partition.Op) *partition.Wait {
 // the key has left the awaited state, longPoll waits again. valueBytes is the size of the value held while waiting.
 func (k *Key) longPoll(
 	ctx context.Context, poll *LongPoll, wait *partition.Wait, valueBytes int,
-	execute func() (found partition.Stamp, done bool, err error),
+	execute func() (found partition.Timestamp, done bool, err error),
 ) error {
 	s := k.service
 	if valueBytes > SmallValue+partition.MaxFields {

@@ -88,7 +88,7 @@ type Operation struct {
 	// by another operation in the transaction.
 	Contended bool
 	// Version is the version that a successful write gave its key, or that a renewal kept; 0 for other operations.
-	Version partition.Stamp
+	Version partition.Timestamp
 	// Repeated means that the operation had no effect, and got the result of an earlier one with its idempotency key.
 	Repeated bool
 }

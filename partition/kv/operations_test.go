@@ -53,7 +53,7 @@ var operations = map[string]operation{
 	"batch put":     inBatch(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpPut}}),
 	"batch add":     inBatch(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpAdd}}),
 	"batch delete":  inBatch(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpDelete}}),
-	"batch restore": inBatch(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpRestore, Stamp: 7}}),
+	"batch restore": inBatch(kv.WriteKeys, partition.Request{Op: partition.Op{Kind: partition.OpRestore, Timestamp: 7}}),
 
 	"transaction get":    inTransaction(kv.ReadKeys, partition.Request{Read: true}),
 	"transaction check":  inTransaction(kv.ReadKeys, partition.Request{Op: partition.Op{Condition: partition.Condition{IfPresent: true}}}),
@@ -85,7 +85,7 @@ var operations = map[string]operation{
 		return snapshot.Read(c.ctx, func(bool) {}, func(partition.Page) error { return nil })
 	}},
 	"watch": {kv.ReadKeys, func(c call) error {
-		watch, err := c.service.Watch(c.caller, partition.Feed{Prefix: []byte(c.key)}, true)
+		watch, err := c.service.Watch(c.caller, partition.Changefeed{Prefix: []byte(c.key)}, true)
 		if err != nil {
 			return err
 		}

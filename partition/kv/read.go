@@ -25,10 +25,10 @@ func (v *Value) Close() {
 // The size of a value is not known in advance, so the first attempt omits a large value and returns its size. read then
 // reserves that much memory and tries again. If the value has grown, read at least doubles the reservation, up to the
 // maximum value size, so the loop ends even if the value keeps growing.
-func (s *Service) read(ctx context.Context, key string, wanted func(partition.Stamp) bool, beforeWait func()) (v Value, err error) {
+func (s *Service) read(ctx context.Context, key string, wanted func(partition.Timestamp) bool, beforeWait func()) (v Value, err error) {
 	v.memory = s.NewReservation()
 	v.Result, err = s.readTable(ctx, key, SmallValue)
-	for minSize := 0; err == nil && v.Record.LeftOut != 0 && (wanted == nil || wanted(v.Record.Stamp)); {
+	for minSize := 0; err == nil && v.Record.LeftOut != 0 && (wanted == nil || wanted(v.Record.Timestamp)); {
 		size := max(v.Record.LeftOut, minSize)
 		v.Close()
 		if !v.memory.tryGrow(ctx, size) {

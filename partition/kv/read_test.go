@@ -13,7 +13,7 @@ func TestLargeValueIsFetchedOnlyIfCallerWantsThatVersion(t *testing.T) {
 		s, table := newService(kv.Config{})
 		table.value = make([]byte, large)
 		k, _ := s.Key(kv.Caller{}, "k", kv.ReadKeys)
-		v, err := k.Get(t.Context(), func(partition.Stamp) bool { return wanted })
+		v, err := k.Get(t.Context(), func(partition.Timestamp) bool { return wanted })
 		if err != nil || !slices.Equal(table.reads, want) || (v.Record.LeftOut == 0) != wanted {
 			t.Errorf("wanted %v: got reads of %v, %d bytes left out, %v; want reads of %v", wanted, table.reads, v.Record.LeftOut, err, want)
 		}

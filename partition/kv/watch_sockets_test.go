@@ -17,7 +17,7 @@ func TestClosedWatchesReturnTheirSockets(t *testing.T) {
 	for round := range 3 {
 		var open []*kv.Watch
 		for i := range want {
-			w, err := s.Watch(kv.Caller{}, partition.Feed{}, false)
+			w, err := s.Watch(kv.Caller{}, partition.Changefeed{}, false)
 			if err != nil {
 				t.Fatalf("round %d: watch %d of %d failed: %v", round, i+1, want, err)
 			}

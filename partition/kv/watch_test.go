@@ -12,7 +12,7 @@ import (
 // emptiedTable has a changefeed with a large value for two keys, and a checkpoint. The key "gone" no longer exists.
 type emptiedTable struct{ *fakeTable }
 
-func (e emptiedTable) Feed(_ context.Context, _ partition.Feed, f func([]partition.Event) error) error {
+func (e emptiedTable) Changefeed(_ context.Context, _ partition.Changefeed, f func([]partition.Event) error) error {
 	put := func(key string) partition.Event {
 		return partition.Event{Kind: partition.EventPut, Item: partition.Listed{Key: []byte(key), LeftOut: true}}
 	}
@@ -42,7 +42,7 @@ func (l *eventLog) Flush() error                      { return nil }
 // Without any event for the key, the client would keep a value that was overwritten before the checkpoint.
 func TestWatchSendsDeleteIfLargeValueIsGone(t *testing.T) {
 	table := emptiedTable{&fakeTable{value: []byte("v\x00"), cluster: ownCluster}}
-	watch, err := kv.New(kv.Config{Table: table, Cluster: table}).Watch(kv.Caller{}, partition.Feed{}, true)
+	watch, err := kv.New(kv.Config{Table: table, Cluster: table}).Watch(kv.Caller{}, partition.Changefeed{}, true)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,5 @@
 // Package latency records where time is spent: a Histogram aggregates many operations, and a Trace covers one request.
 // Both are only for reporting.
-//
-// It is implementation, not a public API.
 package latency
 
 import (

@@ -24,8 +24,8 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// ErrDamaged means that the bytes fail their checksum or cannot be decoded.
-var ErrDamaged = errors.New("corrupt data in the first release's format")
+// ErrCorrupt means that the bytes fail their checksum or cannot be decoded.
+var ErrCorrupt = errors.New("corrupt data in the first release's format")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -43,10 +43,10 @@ func (r *reader) fixed() (n uint64) {
 
 func (r *reader) node() partition.NodeID { return partition.NodeID(r.fixed()) }
 
-// end returns ErrDamaged if the input was malformed or has bytes left over.
+// end returns ErrCorrupt if the input was malformed or has bytes left over.
 func (r *reader) end(what string) error {
 	if r.End() != nil {
-		return fmt.Errorf("%w: %s", ErrDamaged, what)
+		return fmt.Errorf("%w: %s", ErrCorrupt, what)
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func Number(v []byte) (uint64, error) {
 func CatalogEntry(v []byte) (slot uint64, origin partition.Origin, err error) {
 	r := newReader(v)
 	slot = r.fixed()
-	origin = partition.Origin{Cluster: partition.ClusterID(r.fixed()), Stamp: partition.Stamp(r.fixed())}
+	origin = partition.Origin{Cluster: partition.ClusterID(r.fixed()), Timestamp: partition.Timestamp(r.fixed())}
 	return slot, origin, r.end("an entry of the directory")
 }
 
@@ -77,7 +77,7 @@ func Base(v []byte) (partition.Position, error) {
 	r.fixed() // the first sequence of that term
 
 	pos := partition.PositionAfter(last)
-	pos.Stamp = partition.Stamp(r.fixed())
+	pos.Timestamp = partition.Timestamp(r.fixed())
 	pos.Commit = partition.Seq(r.fixed())
 	return pos, r.end("a base record")
 }
@@ -111,16 +111,16 @@ func LogRecord(seq partition.Seq, v []byte) (rec partition.LogRecord, commit par
 	term := partition.Term(r.fixed())
 	flags := r.Byte()
 	rec = partition.LogRecord{
-		ID:      partition.EntryID{Term: term, Seq: seq},
-		Kind:    partition.EntryKind(flags & kindMask),
-		Import:  flags&importFlag != 0,
-		Existed: flags&existedFlag != 0,
+		ID:             partition.EntryID{Term: term, Seq: seq},
+		Kind:           partition.EntryKind(flags & kindMask),
+		KeepsTimestamp: flags&importFlag != 0,
+		Existed:        flags&existedFlag != 0,
 		Op: partition.OpID{
 			Node:        r.node(),
 			Incarnation: partition.Incarnation(r.fixed()),
 			Counter:     r.fixed(),
 		},
-		Stamp: partition.Stamp(r.fixed()),
+		Timestamp: partition.Timestamp(r.fixed()),
 	}
 
 	commit = partition.Seq(r.fixed())
@@ -131,11 +131,11 @@ func LogRecord(seq partition.Seq, v []byte) (rec partition.LogRecord, commit par
 // Data verifies and decodes the stored value or tombstone of a key.
 func Data(v []byte) (rec partition.Record, err error) {
 	if len(v) < 4 || binary.BigEndian.Uint32(v) != crc32.Checksum(v[4:], castagnoli) {
-		return rec, fmt.Errorf("%w: a data record of %d bytes fails its checksum", ErrDamaged, len(v))
+		return rec, fmt.Errorf("%w: a data record of %d bytes fails its checksum", ErrCorrupt, len(v))
 	}
 
 	r := newReader(v[4:])
-	rec.Stamp = partition.Stamp(r.fixed())
+	rec.Timestamp = partition.Timestamp(r.fixed())
 	rec.Tombstone = r.Byte() == 1
 	if !rec.Tombstone {
 		rec.Value = append(bytes.Clone(r.Rest()), 0) // no trailing fields; see partition.Content
@@ -167,7 +167,7 @@ func NodeState(text []byte) []byte { return []byte(jsonRenames.Replace(string(te
 func openEnvelope(b []byte) (*reader, error) {
 	n := len(b) - 4
 	if n < 1 || crc32.Checksum(b[:n], castagnoli) != binary.BigEndian.Uint32(b[n:]) || b[0] != 1 {
-		return nil, fmt.Errorf("%w: a Raft record of %d bytes", ErrDamaged, len(b))
+		return nil, fmt.Errorf("%w: a Raft record of %d bytes", ErrCorrupt, len(b))
 	}
 	return newReader(b[1:n]), nil
 }
@@ -338,8 +338,8 @@ func ReadState(b []byte) (*State, error) {
 
 	if s.Map != nil && r.End() != nil { // partitions that were given up
 		for range r.Count(1) {
-			if i, version := r.Uint(), partition.Version(r.Uint()); i < uint64(len(s.Map.Table)) {
-				s.Map.Table[i].ResetAt = version
+			if i, version := r.Uint(), partition.RingVersion(r.Uint()); i < uint64(len(s.Map.Rows)) {
+				s.Map.Rows[i].ResetAt = version
 			}
 		}
 	}
@@ -349,8 +349,8 @@ func ReadState(b []byte) (*State, error) {
 func (r *reader) readMap(s *State) *partition.Map {
 	m := &partition.Map{Cluster: partition.ClusterID(r.fixed()), Level: Level}
 	m.Settings = partition.Settings{Partitions: int(r.Uint()), Replicas: int(r.Uint()), Hash: string(r.Bytes())}
-	m.Version = partition.Version(r.Uint())
-	m.Stamp = partition.Stamp(r.Uint())
+	m.Version = partition.RingVersion(r.Uint())
+	m.Timestamp = partition.Timestamp(r.Uint())
 	m.Departing = r.fixed()
 
 	m.Peers = make([]partition.Peer, r.Count(1))
@@ -363,9 +363,9 @@ func (r *reader) readMap(s *State) *partition.Map {
 		r.Fail()
 		return nil
 	}
-	m.Table = make([]partition.Row, m.Settings.Partitions)
-	for i := range m.Table {
-		m.Table[i] = partition.Row{
+	m.Rows = make([]partition.Row, m.Settings.Partitions)
+	for i := range m.Rows {
+		m.Rows[i] = partition.Row{
 			Epoch:     partition.Epoch(r.Uint()),
 			Term:      partition.Term(r.Uint()),
 			Primary:   r.oneOf(ids),
@@ -388,11 +388,11 @@ func (r *reader) peer(s *State) (partition.Peer, partition.NodeID) {
 		State:       partition.PeerState(r.Byte()),
 		Importing:   r.Byte() == 1,
 		JoinID:      r.fixed(),
-		UpAt:        partition.Version(r.Uint()),
+		UpAt:        partition.RingVersion(r.Uint()),
 	}
 	if p.State > partition.Leaving {
 		p.State = partition.Leaving
-		p.Silent = true
+		p.MarkedDown = true
 	}
 
 	s.Last[p.ID] = Last{partition.Incarnation(r.Uint()), r.Uint(), r.Byte()}
@@ -418,7 +418,7 @@ const NoWitness = "0-0-0-0"
 func Witness(text string) (wal, manifest Extent, err error) {
 	n, err := fmt.Sscanf(text, "%d-%d-%d-%d", &wal.Number, &wal.Bytes, &manifest.Number, &manifest.Bytes)
 	if n != 4 {
-		return wal, manifest, fmt.Errorf("%w: the sync marker %q: %w", ErrDamaged, text, err)
+		return wal, manifest, fmt.Errorf("%w: the sync marker %q: %w", ErrCorrupt, text, err)
 	}
 	return wal, manifest, nil
 }

@@ -26,12 +26,12 @@ func TestReadStateDecodesLegacySnapshot(t *testing.T) {
 	node, cluster := partition.NodeID(0xbfef583cfac1acd2), partition.ClusterID(0x8071545eef21a1d3)
 	want := partition.Map{
 		Cluster: cluster, Settings: partition.Settings{Partitions: 8, Replicas: 3, Hash: "xxhash64"},
-		Version: 541, Level: Level, Table: make([]partition.Row, 8),
+		Version: 541, Level: Level, Rows: make([]partition.Row, 8),
 		Peers: []partition.Peer{{ID: node, Name: "a", Address: "localhost:43493", Incarnation: 541, Level: Level, UpAt: 541}},
 	}
-	for i := range want.Table {
+	for i := range want.Rows {
 		only := []partition.NodeID{node}
-		want.Table[i] = partition.Row{Epoch: 541, Term: 541, Primary: node, InSync: only, Target: only, MinInSync: 1}
+		want.Rows[i] = partition.Row{Epoch: 541, Term: 541, Primary: node, InSync: only, Target: only, MinInSync: 1}
 	}
 
 	if !reflect.DeepEqual(*s.Map, want) {

@@ -18,8 +18,8 @@ import (
 func Plan(m *partition.Map) [][]partition.NodeID {
 	ids := eligiblePeers(m.Peers)
 	replicas := min(m.Settings.Replicas, len(ids))
-	if replicas <= 0 || len(m.Table) == 0 {
-		return make([][]partition.NodeID, len(m.Table))
+	if replicas <= 0 || len(m.Rows) == 0 {
+		return make([][]partition.NodeID, len(m.Rows))
 	}
 	b := newPlanner(m, ids, replicas)
 	b.planReplicas()
@@ -85,11 +85,11 @@ type spot struct {
 }
 
 func newPlanner(m *partition.Map, ids []partition.NodeID, replicas int) *planner {
-	b := &planner{table: m.Table, ids: ids, oldPrimary: make([]node, len(m.Table))}
+	b := &planner{table: m.Rows, ids: ids, oldPrimary: make([]node, len(m.Rows))}
 	for _, id := range ids {
 		b.seed = prng(b.seed.next() ^ uint64(id))
 	}
-	held := make([][]node, len(m.Table))
+	held := make([][]node, len(m.Rows))
 	for p := range held {
 		held[p] = b.readRow(p, replicas)
 	}

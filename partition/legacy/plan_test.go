@@ -11,7 +11,7 @@ import (
 
 // The hashes are those of the placements that 0.1.0 computes for the same maps.
 func TestPlanMatchesLegacyRelease(t *testing.T) {
-	m := &partition.Map{Settings: partition.Settings{Replicas: 3}, Table: make([]partition.Row, 512)}
+	m := &partition.Map{Settings: partition.Settings{Replicas: 3}, Rows: make([]partition.Row, 512)}
 	id := func(i int) partition.NodeID { return partition.NodeID(uint64(i) * 0x9e3779b97f4a7c15) }
 	for i := range 7 {
 		m.Peers = append(m.Peers, partition.Peer{ID: id(i + 1)})
@@ -27,8 +27,8 @@ func TestPlanMatchesLegacyRelease(t *testing.T) {
 		{"one leaves, one is replaced", func() { m.Peers[0].State, m.Peers[3].State = partition.Leaving, partition.Replaced }, 0x76efa41c89eb20f7},
 		{"that one returns, and half of the rows lack a replica", func() {
 			m.Peers[3].State = partition.Active
-			for i := range m.Table {
-				m.Table[i].InSync, m.Table[i].Primary = m.Table[i].Target[i%2:], m.Table[i].Target[i%3]
+			for i := range m.Rows {
+				m.Rows[i].InSync, m.Rows[i].Primary = m.Rows[i].Target[i%2:], m.Rows[i].Target[i%3]
 			}
 		}, 0xd65e49ade6348865},
 		{"all but two leave", func() {
@@ -40,7 +40,7 @@ func TestPlanMatchesLegacyRelease(t *testing.T) {
 		step.change()
 		var sum xxhash.Digest
 		for i, target := range Plan(m) {
-			m.Table[i].Target = target
+			m.Rows[i].Target = target
 			for _, node := range target {
 				sum.Write(binary.LittleEndian.AppendUint64(nil, uint64(node)))
 			}

@@ -1,6 +1,4 @@
 // Package logsample rate-limits recurring log lines, and keeps a blocked log from stalling its writers.
-//
-// It is implementation, not a public API.
 package logsample
 
 import (

@@ -37,7 +37,7 @@ func (w *simulation) expectAlways(t *testing.T, d time.Duration, what string, ho
 	t.Helper()
 	for begin := w.now; w.now < begin+d; w.runFor(t, 50*time.Millisecond) {
 		if !holds() {
-			t.Fatalf("after %v it is not true that %s: %+v", w.now-begin, what, w.raft.latest().Table[0])
+			t.Fatalf("after %v it is not true that %s: %+v", w.now-begin, what, w.raft.latest().Rows[0])
 		}
 	}
 }
@@ -53,8 +53,8 @@ func TestSlowNodeIsBypassedUntilItRecovers(t *testing.T) {
 			t.Run(grayFailure.name+"/"+zones, func(t *testing.T) {
 				w := runningCluster(t, zones, 3)
 				m := w.raft.next()
-				m.Table[1].Target = []partition.NodeID{2, 1, 3} // as in a real cluster, each node gets heartbeats
-				m.Table[0].Target = []partition.NodeID{3, 1, 2}
+				m.Rows[1].Target = []partition.NodeID{2, 1, 3} // as in a real cluster, each node gets heartbeats
+				m.Rows[0].Target = []partition.NodeID{3, 1, 2}
 				w.raft.maps = append(w.raft.maps, m)
 				w.waitUntil(t, "settled", w.settled)
 				slowNode, hasEnded := w.node(1), false
@@ -114,7 +114,7 @@ func TestVerySlowPrimaryIsBypassedWhenCutOffFromRaft(t *testing.T) {
 	w.runFor(t, time.Second)
 
 	if !w.hasNoRole(n.id) {
-		t.Errorf("it still has a role: %+v", w.raft.latest().Table)
+		t.Errorf("it still has a role: %+v", w.raft.latest().Rows)
 	}
 }
 
@@ -123,8 +123,8 @@ func TestSlowPrimaryHandsOverButStaysInSyncWithOnlyTwoReplicas(t *testing.T) {
 
 	w.node(1).lag = 700 * time.Millisecond
 
-	w.expectAlways(t, bypassedWithin, "two are in sync", func() bool { return len(w.raft.latest().Table[0].InSync) == 2 })
-	if row := w.raft.latest().Table[0]; row.Primary != 2 {
+	w.expectAlways(t, bypassedWithin, "two are in sync", func() bool { return len(w.raft.latest().Rows[0].InSync) == 2 })
+	if row := w.raft.latest().Rows[0]; row.Primary != 2 {
 		t.Errorf("node 2 does not lead: %+v", row)
 	}
 }
@@ -162,7 +162,7 @@ func TestStoppingNodeWaitsForBypassedNodeToRejoin(t *testing.T) {
 		w.node(stopping).stop(time.Minute)
 		w.waitUntil(t, "stopped", func() bool { return w.node(stopping).core == nil })
 
-		if got := w.raft.latest().Table[0].InSync; !slices.Equal(got, rest) {
+		if got := w.raft.latest().Rows[0].InSync; !slices.Equal(got, rest) {
 			t.Errorf("node %d has stopped with %v in sync, want %v", stopping, got, rest)
 		}
 		w.expectMinInSync(t, 2)
@@ -172,13 +172,13 @@ func TestStoppingNodeWaitsForBypassedNodeToRejoin(t *testing.T) {
 func TestOnlyOneNodeOrZoneIsBypassed(t *testing.T) {
 	for zones, want := range map[string][]partition.NodeID{"-----": {1, 3, 4, 5}, "aaaaa": {1, 3, 4, 5}, "abcab": {1, 3, 4}} {
 		w := runningCluster(t, zones, 5)
-		w.raft.latest().Table[0].MinInSync = 3
+		w.raft.latest().Rows[0].MinInSync = 3
 
 		w.node(2).lag = 150 * time.Millisecond
 		w.node(5).lag = 150 * time.Millisecond
 		w.runFor(t, bypassedWithin)
 
-		if got := w.raft.latest().Table[0].InSync; !slices.Equal(got, want) {
+		if got := w.raft.latest().Rows[0].InSync; !slices.Equal(got, want) {
 			t.Errorf("zones %s: %v are in sync, want %v", zones, got, want)
 		}
 	}
@@ -191,7 +191,7 @@ func TestBrokenLinkMovesPrimariesButKeepsReplicasInSync(t *testing.T) {
 	w.runFor(t, bypassedWithin)
 
 	w.expectAlways(t, time.Minute, "node 3 leads, with all in sync", func() bool {
-		row := w.raft.latest().Table[0]
+		row := w.raft.latest().Rows[0]
 		return row.Primary == 3 && len(row.InSync) == 3
 	})
 	for id, want := range map[partition.NodeID][]partition.NodeID{1: {2}, 2: {1}, 3: nil} {
@@ -247,7 +247,7 @@ func TestBypassedNodeKnowsWhenItHasCaughtUp(t *testing.T) {
 	w.waitUntil(t, "caught up", n.core.HasCaughtUp)
 
 	if log := n.core.replica(0).log; log.Last.Seq < missed || log.Missing != nil || !w.hasNoRole(n.id) {
-		t.Errorf("it has the log %+v, want entry %d and no role in %+v", log, missed, w.raft.latest().Table)
+		t.Errorf("it has the log %+v, want entry %d and no role in %+v", log, missed, w.raft.latest().Rows)
 	}
 }
 
@@ -256,10 +256,10 @@ func TestBypassedFollowerCountsAsCaughtUpUntilTermChanges(t *testing.T) {
 	n := New(DefaultConfig(3, 1), nil, start)
 	n.SetMap(inSync(1, 2, 3), start)
 	n.Receive(1, 1, &Heartbeat{Version: 10, Sent: start}, start)
-	bypass := func(version partition.Version, term partition.Term) {
+	bypass := func(version partition.RingVersion, term partition.Term) {
 		m := inSync(1, 2, 3)
 		m.Version = version
-		row := &m.Table[0]
+		row := &m.Rows[0]
 		row.Epoch, row.Term, row.InSync = partition.Epoch(version), term, row.InSync[:2]
 		n.SetMap(m, start)
 	}
@@ -287,11 +287,11 @@ func TestTransferToBypassedNodeDelaysNoHandover(t *testing.T) {
 	}
 
 	m := w.raft.next()
-	m.Table[0].Target = []partition.NodeID{2, 1, 3}
+	m.Rows[0].Target = []partition.NodeID{2, 1, 3}
 	w.raft.maps = append(w.raft.maps, m)
 	w.runFor(t, 2*time.Second)
 
-	if row := w.raft.latest().Table[0]; row.Primary != 2 {
+	if row := w.raft.latest().Rows[0]; row.Primary != 2 {
 		t.Errorf("node 2 does not lead: %+v", row)
 	}
 }
@@ -308,6 +308,6 @@ func TestShutdownProceedsWhenBypassedNodeCannotCatchUp(t *testing.T) {
 	w.runFor(t, n.config().AckTimeout+time.Second)
 
 	if n.core != nil {
-		t.Errorf("the node still waits: %+v", w.raft.latest().Table[0])
+		t.Errorf("the node still waits: %+v", w.raft.latest().Rows[0])
 	}
 }

@@ -27,7 +27,7 @@ func (n *Node) Unwatch(id partition.ID) {
 // log.Commit has a later timestamp, or is an import. term and the errors are as in CheckRead.
 func (n *Node) ClosedTimestamp(
 	id partition.ID, term partition.Term, now health.Instant,
-) (log partition.Position, closed partition.Stamp, err error) {
+) (log partition.Position, closed partition.Timestamp, err error) {
 	n.setTime(now)
 	p, err := n.servingPrimary(id, term)
 	switch {
@@ -41,12 +41,12 @@ func (n *Node) ClosedTimestamp(
 
 // closedTimestamp returns a timestamp that is lower than that of every entry still to be committed, except imports.
 // This is the map's closed timestamp, lowered if an uncommitted entry was timestamped before the map advanced.
-func (p *primary) closedTimestamp() partition.Stamp {
-	closed := p.node.m.Stamp
+func (p *primary) closedTimestamp() partition.Timestamp {
+	closed := p.node.m.Timestamp
 	for seq := p.log.Commit + 1; seq <= p.logTail.last(); seq++ {
 		e := p.logTail.at(seq)
-		if !e.Import {
-			closed = min(closed, e.Stamp-1)
+		if !e.KeepsTimestamp {
+			closed = min(closed, e.Timestamp-1)
 		}
 	}
 	return closed

@@ -43,7 +43,7 @@ func putIfAbsent(counter uint64) *partition.Op {
 // A condition that fails writes nothing, so it is a read. Without a lease, a new primary may have deleted the key.
 func TestPrimaryReportsFailedConditionOnlyWhileHoldingLease(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
-	seen, end := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start.Add(n.cfg.LeaseDuration)
+	seen, end := Lookup{Read: true, Found: true, Record: partition.Record{Timestamp: 5}}, start.Add(n.cfg.LeaseDuration)
 	if _, out, err := n.Propose(1, putIfAbsent(1), seen, end-1, 1000); err != nil || !out.Failed {
 		t.Errorf("while the lease runs: got %+v, %v, want that the condition fails", out, err)
 	}
@@ -79,7 +79,7 @@ func TestReadThatWaitedForCommitIsRejectedIfLeaseExpired(t *testing.T) {
 // The entry is on only one disk, so the write cannot be acknowledged. But it is committed, so it has not failed either.
 func TestCommitBelowMinInSyncHasUnknownOutcome(t *testing.T) {
 	m := inSync(1, 2)
-	m.Table[0].MinInSync = 2
+	m.Rows[0].MinInSync = 2
 	n := newServingPrimary(m)
 	storeUncommitted(t, n)
 	n.SetMap(nextMap(n, func(row *partition.Row) { row.InSync = row.InSync[:1] }), start)
@@ -103,8 +103,8 @@ func TestCommitSequencesOfManyPartitionsArePersistedTogether(t *testing.T) {
 	const partitions = 64
 	m := onePartition(1)
 	m.Settings.Partitions = partitions
-	for len(m.Table) < partitions {
-		m.Table = append(m.Table, m.Table[0])
+	for len(m.Rows) < partitions {
+		m.Rows = append(m.Rows, m.Rows[0])
 	}
 	n := newServingPrimary(m)
 

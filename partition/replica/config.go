@@ -36,9 +36,9 @@ type Config struct {
 	MaxInflightBytes int
 	// LargeEntry is the size at which an entry is sent in its own message, on the Bulk lane: 128 KiB.
 	LargeEntry int
-	// WindowBytes limits the in-memory log tail, in which a primary keeps one partition's committed entries for
+	// LogTailBytes limits the in-memory log tail, in which a primary keeps one partition's committed entries for
 	// learners: 256 KiB. The limit is higher during a transfer.
-	WindowBytes int
+	LogTailBytes int
 	// MaxTransfers limits the concurrent transfers from this node: 4.
 	MaxTransfers int
 
@@ -79,7 +79,7 @@ func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 		MinNetworkRate:       512 << 10,
 		ResendInterval:       500 * time.Millisecond,
 		TakeoverStagger:      200 * time.Millisecond,
-		WindowBytes:          256 << 10,
+		LogTailBytes:         256 << 10,
 		MaxInflightBytes:     8 << 20,
 		LargeEntry:           defaultLargeEntry,
 		LogRecords:           256,

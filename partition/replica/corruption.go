@@ -17,9 +17,9 @@ import (
 // A corrupt primary keeps its role if it is the only in-sync replica or all replicas are corrupt, because its readable
 // data is the best available.
 
-// ReportDamage records that a read found corruption in this node's replica of a partition. It returns true if the
+// ReportCorruption records that a read found corruption in this node's replica of a partition. It returns true if the
 // replica was considered usable until now.
-func (n *Node) ReportDamage(id partition.ID) bool {
+func (n *Node) ReportCorruption(id partition.ID) bool {
 	r := n.replica(id)
 	if r == nil || r.isUnusable() || !n.up {
 		return false

@@ -40,7 +40,7 @@ func TestWriteFromLaggingNodeIsAppliedOnceOnBusyPartition(t *testing.T) {
 	n.Stored(n.Writes(0), now)
 	f.write(1000, now)
 	op.Attempt = 2
-	if accepted, out, err := n.Propose(1, op, Lookup{}, now, 1000); accepted || err != nil || out.Stamp == 0 {
+	if accepted, out, err := n.Propose(1, op, Lookup{}, now, 1000); accepted || err != nil || out.Timestamp == 0 {
 		t.Errorf("retried: %t, %+v, %v, want the first outcome", accepted, out, err)
 	}
 	for range 2 {
@@ -74,7 +74,7 @@ func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 
 	var records []partition.LogRecord
 	for seq := partition.Seq(151); seq <= 400; seq++ {
-		r := partition.LogRecord{ID: partition.EntryID{Term: 5, Seq: seq}, Kind: partition.EntryPut, Stamp: partition.Stamp(seq)}
+		r := partition.LogRecord{ID: partition.EntryID{Term: 5, Seq: seq}, Kind: partition.EntryPut, Timestamp: partition.Timestamp(seq)}
 		if seq == 300 {
 			r.Op = putOp(1).ID
 		}
@@ -82,7 +82,7 @@ func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 	}
 	n.JobDone(jobs[0], JobResult{Records: records}, now)
 
-	if accepted, out, err := n.Propose(2, repeated(1), Lookup{}, now, 1000); accepted || err != nil || out.Stamp != 300 {
+	if accepted, out, err := n.Propose(2, repeated(1), Lookup{}, now, 1000); accepted || err != nil || out.Timestamp != 300 {
 		t.Errorf("retried: %t, %+v, %v, want the first outcome", accepted, out, err)
 	}
 	if accepted, _, err := n.Propose(3, repeated(2), Lookup{}, now, 1000); !accepted {
@@ -114,7 +114,7 @@ func TestDedupeMatchesMapModel(t *testing.T) {
 		d, known := newDedupe(first), map[partition.OpID]partition.LogRecord{}
 
 		record := func(seq partition.Seq) partition.LogRecord {
-			r := partition.LogRecord{ID: partition.EntryID{Term: 3, Seq: seq}, Kind: partition.EntryPut, Stamp: partition.Stamp(seq)}
+			r := partition.LogRecord{ID: partition.EntryID{Term: 3, Seq: seq}, Kind: partition.EntryPut, Timestamp: partition.Timestamp(seq)}
 			for rng.IntN(10) > 0 && r.Op.Counter == 0 {
 				op := partition.OpID{Node: 1 + partition.NodeID(rng.IntN(3)), Incarnation: 1, Counter: 1 + rng.Uint64N(4000)}
 				if _, twice := known[op]; !twice {
@@ -131,7 +131,7 @@ func TestDedupeMatchesMapModel(t *testing.T) {
 				id := partition.OpID{Node: partition.NodeID(rng.IntN(5)), Incarnation: 1, Counter: counter}
 				want, there := known[id]
 				seq, out, ok := d.find(&partition.Op{ID: id}, 0)
-				if ok != there || seq != want.ID.Seq || out.Stamp != want.Stamp {
+				if ok != there || seq != want.ID.Seq || out.Timestamp != want.Timestamp {
 					t.Fatalf("seed %d: %v is %d, %+v, %t, want %+v", seed, id, seq, out, ok, want)
 				}
 			}

@@ -18,8 +18,8 @@ func TestFollowerIsNotDroppedForOldMissedHeartbeat(t *testing.T) {
 		t.Fatalf("proposed something at %v, beside a primary that lives", at)
 	}
 	given := inSync(1, 2, 3)
-	given.Table[0].InSync = []partition.NodeID{1, 3}
-	given.Version, given.Table[0].Epoch, given.Table[0].Term = 11, 11, 11
+	given.Rows[0].InSync = []partition.NodeID{1, 3}
+	given.Version, given.Rows[0].Epoch, given.Rows[0].Term = 11, 11, 11
 	n.SetMap(given, n.now)
 	n.Tick(n.now.Add(tick))
 	if r := n.Ready(); len(r.Changes) > 0 {
@@ -50,7 +50,7 @@ func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
 	for first, input := range inputs {
 		t.Run(first, func(t *testing.T) {
 			m := onePartition(1, 2, 3)
-			m.Table[0].InSync = m.Table[0].Target
+			m.Rows[0].InSync = m.Rows[0].Target
 			now := start
 			n := New(DefaultConfig(1, 1), nil, now)
 			n.SetMap(m, now)
@@ -101,7 +101,7 @@ func TestDeadFollowerDoesNotRejoinWhileItsLeaseIsValid(t *testing.T) {
 			if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
 				t.Fatal(err)
 			}
-			for p, row := range w.raft.latest().Table {
+			for p, row := range w.raft.latest().Rows {
 				in := slices.Contains(row.InSync, victim.id)
 				if in && dropped[partition.ID(p)] {
 					t.Fatalf("seed %d: partition %d: node %d is in sync again, though it is dead: %+v", w.seed, p, victim.id, row)

@@ -13,17 +13,17 @@ func TestRestoreOfOnlyAbsentKeysDoesNotAdoptFutureTimestamp(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	restore := func(ticket Ticket, ifAbsent bool, seen Lookup) (partition.Entry, partition.Outcome) {
 		op := putOp(uint64(ticket))
-		op.Kind, op.Stamp, op.Value, op.Condition.IfAbsent = partition.OpRestore, 5000, []byte("v"), ifAbsent
+		op.Kind, op.Timestamp, op.Value, op.Condition.IfAbsent = partition.OpRestore, 5000, []byte("v"), ifAbsent
 		return n.replicas[0].primary.evaluate(op, &seen, 1000)
 	}
-	old := Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 900}}
-	if e, _ := restore(1, true, Lookup{Read: true}); e.Kind != partition.EntryPut || e.Stamp != 1000 || e.Import {
+	old := Lookup{Read: true, Found: true, Record: partition.Record{Timestamp: 900}}
+	if e, _ := restore(1, true, Lookup{Read: true}); e.Kind != partition.EntryPut || e.Timestamp != 1000 || e.KeepsTimestamp {
 		t.Errorf("over nothing: got %+v, want a put with version 1000", e)
 	}
-	if e, out := restore(2, true, old); e.Kind != 0 || !out.Failed || out.Stamp != 900 {
+	if e, out := restore(2, true, old); e.Kind != 0 || !out.Failed || out.Timestamp != 900 {
 		t.Errorf("over a value: got %+v, %+v, want that it stays", e, out)
 	}
-	if e, _ := restore(3, false, old); e.Stamp != 5000 {
+	if e, _ := restore(3, false, old); e.Timestamp != 5000 {
 		t.Errorf("of all keys: got %+v, want version 5000", e)
 	}
 }
@@ -35,7 +35,7 @@ func TestEvaluateAdd(t *testing.T) {
 		return partition.Content{Bytes: []byte(text), MediaType: "text/plain"}.Value()
 	}
 	stored := func(value []byte) Lookup {
-		return Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 900, Expires: 1 << 60, Value: value}}
+		return Lookup{Read: true, Found: true, Record: partition.Record{Timestamp: 900, Expires: 1 << 60, Value: value}}
 	}
 	limit := func(n int64) *int64 { return &n }
 	none := Lookup{Read: true}
@@ -49,7 +49,7 @@ func TestEvaluateAdd(t *testing.T) {
 		value string // "": nothing is written
 	}{
 		{name: "to nothing", seen: none, add: partition.Add{By: 7}, value: "7\x00"},
-		{name: "to a deleted key", seen: Lookup{Read: true, Found: true, Record: partition.Record{Stamp: 1, Tombstone: true}},
+		{name: "to a deleted key", seen: Lookup{Read: true, Found: true, Record: partition.Record{Timestamp: 1, Tombstone: true}},
 			add: partition.Add{By: -7}, value: "-7\x00"},
 		{name: "to a number", seen: stored(value(" 5\n")), add: partition.Add{By: -7}, value: string(value("-2"))},
 		{name: "up to the limit", seen: stored(value("5")), add: partition.Add{By: 2, Max: limit(7)}, value: string(value("7"))},
@@ -70,7 +70,7 @@ func TestEvaluateAdd(t *testing.T) {
 		e, out := n.replicas[0].primary.evaluate(op, &c.seen, 1000)
 
 		if c.value == "" {
-			c.want.Existed, c.want.Stamp = c.seen.live(), c.seen.Record.Stamp
+			c.want.Existed, c.want.Timestamp = c.seen.live(), c.seen.Record.Timestamp
 			if out != c.want || e.Kind != 0 {
 				t.Errorf("%s: got %+v and the entry %+v, want %+v", c.name, out, e, c.want)
 			}
@@ -79,7 +79,7 @@ func TestEvaluateAdd(t *testing.T) {
 
 		number, err := partition.ContentOf([]byte(c.value))
 		sum, _ := number.Number()
-		if err != nil || out.Failed || string(e.Value) != c.value || e.Sum != sum || e.Stamp != 1000 {
+		if err != nil || out.Failed || string(e.Value) != c.value || e.Sum != sum || e.Timestamp != 1000 {
 			t.Errorf("%s: got %+v and the entry %+v with %q, want %q", c.name, out, e, e.Value, c.value)
 		}
 		if c.seen.live() != (e.Expires == c.seen.Record.Expires) || e.Expires == 0 {

@@ -12,7 +12,7 @@ import (
 // newLastFollower returns node 1 as a follower. Node 2 is the primary, and node 3 may take over before node 1.
 func newLastFollower() *Node {
 	m := inSync(1, 2, 3)
-	m.Table[0].Primary, m.Table[0].Target = 2, []partition.NodeID{2, 3, 1}
+	m.Rows[0].Primary, m.Rows[0].Target = 2, []partition.NodeID{2, 3, 1}
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	return n
@@ -23,7 +23,7 @@ func newLastFollower() *Node {
 func runUntilProposal(n *Node, isPrimary bool, silent, end health.Instant) (change partition.Change, at health.Instant) {
 	for now := n.now; now < end; now = now.Add(tick) {
 		alive := now <= silent
-		if !alive && !n.m.IsSilent(2) {
+		if !alive && !n.m.IsDown(2) {
 			n.SetMap(othersSilent(n.m), now)
 		}
 		if isPrimary && alive && now.Sub(start)%n.cfg.HeartbeatInterval == 0 {
@@ -55,8 +55,8 @@ func TestTakeoverSkipsFollowerThatFailedWithPrimary(t *testing.T) {
 			t.Fatalf("after %v: proposed %+v at %v, want itself as primary in [%v, %v)", idle, change, at, due, due.Add(tick))
 		}
 		taken := othersSilent(inSync(1, 2, 3))
-		taken.Table[0].InSync = []partition.NodeID{1, 3}
-		taken.Version, taken.Table[0].Epoch, taken.Table[0].Term = 12, 12, 12
+		taken.Rows[0].InSync = []partition.NodeID{1, 3}
+		taken.Version, taken.Rows[0].Epoch, taken.Rows[0].Term = 12, 12, 12
 		n.SetMap(taken, at.Add(time.Millisecond))
 		n.Resolved(at.Add(time.Millisecond))
 		if r := n.Ready(); len(r.Changes) != 1 || !slices.Equal(r.Changes[0].InSync, []partition.NodeID{1}) {
@@ -68,7 +68,7 @@ func TestTakeoverSkipsFollowerThatFailedWithPrimary(t *testing.T) {
 func TestTakeoverBeginsAfterTakeoverDelay(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	m := inSync(1, 2)
-	m.Table[0].Primary = 2
+	m.Rows[0].Primary = 2
 	n.SetMap(m, start)
 	lastHeartbeat := start.Add(20 * time.Second)
 	change, at := runUntilProposal(n, true, lastHeartbeat, start.Add(time.Minute))
@@ -81,7 +81,7 @@ func TestTakeoverBeginsAfterTakeoverDelay(t *testing.T) {
 // primary.
 func newFirstFollower() *Node {
 	m := inSync(1, 2, 3)
-	m.Table[0].Primary, m.Table[0].Target = 2, []partition.NodeID{2, 1, 3}
+	m.Rows[0].Primary, m.Rows[0].Target = 2, []partition.NodeID{2, 1, 3}
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	lastHeartbeat := start.Add(2 * time.Second)

@@ -24,12 +24,12 @@ func highestAck(n *Node) (highest partition.Seq) {
 // The new primary may assign the same sequences to other entries, and would count a late Ack for those.
 func TestFollowerDoesNotAckEntriesOfEarlierTerm(t *testing.T) {
 	n, m := New(DefaultConfig(2, 1), nil, start), inSync(1, 2, 3)
-	m.Table[0].Primary = 3
+	m.Rows[0].Primary = 3
 	n.SetMap(m, start)
 	entry := partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: 1}}}
 	n.Receive(3, 1, &AppendBatch{[]Append{{Term: 10, Entries: []partition.Entry{entry}}}}, start)
 	m = inSync(1, 2)
-	m.Version, m.Table[0].Epoch, m.Table[0].Term = 11, 11, 11
+	m.Version, m.Rows[0].Epoch, m.Rows[0].Term = 11, 11, 11
 	n.SetMap(m, start)
 	if got := highestAck(n); got != 0 || n.Applied(0) != 1 {
 		t.Errorf("%d entries are stored, and %d acknowledged; want 1 and 0", n.Applied(0), got)

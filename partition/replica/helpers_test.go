@@ -19,7 +19,7 @@ func onePartition(target ...partition.NodeID) *partition.Map {
 	for _, id := range target {
 		m.Peers = append(m.Peers, partition.Peer{ID: id, Incarnation: 1, UpAt: 9})
 	}
-	m.Table = []partition.Row{{
+	m.Rows = []partition.Row{{
 		Epoch: 10, Term: 10, Primary: target[0], InSync: target[:1], Target: target, MinInSync: 1,
 	}}
 	return m
@@ -28,7 +28,7 @@ func onePartition(target ...partition.NodeID) *partition.Map {
 // inSync is onePartition with all of the target in sync.
 func inSync(target ...partition.NodeID) *partition.Map {
 	m := onePartition(target...)
-	m.Table[0].InSync = m.Table[0].Target
+	m.Rows[0].InSync = m.Rows[0].Target
 	return m
 }
 
@@ -36,7 +36,7 @@ func inSync(target ...partition.NodeID) *partition.Map {
 func newServingPrimary(m *partition.Map) *Node {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
-	for _, id := range m.Table[0].InSync[1:] {
+	for _, id := range m.Rows[0].InSync[1:] {
 		n.Receive(id, 1, &Report{Term: 10}, start)
 		n.Receive(id, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start)
 	}
@@ -101,9 +101,9 @@ func loadNoIntents(n *Node) {
 func nextMap(n *Node, edit func(row *partition.Row)) *partition.Map {
 	m := *n.m
 	m.Version++
-	m.Table = slices.Clone(m.Table)
-	m.Table[0].Epoch = partition.Epoch(m.Version)
-	edit(&m.Table[0])
+	m.Rows = slices.Clone(m.Rows)
+	m.Rows[0].Epoch = partition.Epoch(m.Version)
+	edit(&m.Rows[0])
 	return &m
 }
 
@@ -122,7 +122,7 @@ func othersSilent(m *partition.Map) *partition.Map {
 	next.Version++
 	next.Peers = slices.Clone(m.Peers)
 	for i := range next.Peers {
-		next.Peers[i].Silent = next.Peers[i].ID != 1
+		next.Peers[i].MarkedDown = next.Peers[i].ID != 1
 	}
 	return &next
 }

@@ -39,9 +39,9 @@ func TestPrimaryWithoutLeasesIsReportedAsStalled(t *testing.T) {
 
 	m := *n.m
 	m.Version++
-	m.Table = slices.Clone(m.Table)
-	m.Table[0].Primary = 2
-	m.Table[0].Term = partition.Term(m.Version)
+	m.Rows = slices.Clone(m.Rows)
+	m.Rows[0].Primary = 2
+	m.Rows[0].Term = partition.Term(m.Version)
 	n.SetMap(&m, late)
 	if got := stalledAt(late.Add(time.Second)); got != 0 {
 		t.Errorf("%d partitions are stalled after a takeover", got)

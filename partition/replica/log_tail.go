@@ -99,7 +99,7 @@ func (w *logTail) drop(upto partition.Seq) {
 	}
 }
 
-// transferTailFactor multiplies Config.WindowBytes during a transfer, so that the log tail can hold the entries that
+// transferTailFactor multiplies Config.LogTailBytes during a transfer, so that the log tail can hold the entries that
 // the receiver needs afterwards. Config.MaxTransfers limits how many tails are enlarged at a time.
 const transferTailFactor = 64
 
@@ -108,11 +108,11 @@ const transferTailFactor = 64
 func (p *primary) shrinkLogTail() {
 	keep := p.log.Commit
 	mustKeep := p.log.Commit
-	limit := p.node.cfg.WindowBytes
+	limit := p.node.cfg.LogTailBytes
 
 	for _, pr := range p.others {
 		if pr.isReceiving() {
-			limit = p.node.cfg.WindowBytes * transferTailFactor
+			limit = p.node.cfg.LogTailBytes * transferTailFactor
 		}
 		if pr.state == replicating {
 			keep = min(keep, pr.acked)

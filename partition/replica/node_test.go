@@ -37,7 +37,7 @@ func TestIdleClusterStaysIdle(t *testing.T) {
 // the same sequence.
 func staleAck() error {
 	m := onePartition(1, 2)
-	m.Table[0].InSync = m.Table[0].Target
+	m.Rows[0].InSync = m.Rows[0].Target
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	n.Receive(2, 1, &Report{Term: 10}, start)

@@ -7,13 +7,13 @@ import (
 )
 
 // resetMap returns the map after m in which the partition was reset at ring version v, with an empty replica on at.
-func resetMap(m *partition.Map, v partition.Version, at partition.NodeID) *partition.Map {
+func resetMap(m *partition.Map, v partition.RingVersion, at partition.NodeID) *partition.Map {
 	next := *m
 	next.Version = v
-	row := m.Table[0]
+	row := m.Rows[0]
 	row.Epoch, row.Term, row.ResetAt = partition.Epoch(v), partition.Term(v), v
 	row.Primary, row.InSync, row.Target = at, []partition.NodeID{at}, []partition.NodeID{at}
-	next.Table = []partition.Row{row}
+	next.Rows = []partition.Row{row}
 	return &next
 }
 

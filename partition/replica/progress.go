@@ -324,6 +324,6 @@ func (pr *progress) isResponsive() bool {
 
 // canLead reports whether the replica is in sync and may become primary soon.
 func (pr *progress) canLead() bool {
-	isDown := pr.primary.node.m.IsSilent(pr.id)
+	isDown := pr.primary.node.m.IsDown(pr.id)
 	return pr.inSync() && !isDown && !pr.isDraining() && !pr.needsSnapshot && !pr.hasFailed()
 }

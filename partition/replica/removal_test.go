@@ -38,7 +38,7 @@ func TestRecreatedReplicaReportsPositionOnlyAfterDeletionIsDurable(t *testing.T)
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 	without := onePartition(1, 2)
-	without.Table[0].Target = without.Table[0].Target[:1]
+	without.Rows[0].Target = without.Rows[0].Target[:1]
 	n.SetMap(without, start)
 	n.Receive(1, 1, &Drop{Term: 10, Since: 10, Log: had}, start)
 	deletion := n.Writes(0)
@@ -69,7 +69,7 @@ func TestReplicaIgnoresOutdatedRequestToDeleteIt(t *testing.T) {
 	place := func(on ...partition.NodeID) {
 		n.SetMap(nextMap(n, func(row *partition.Row) { row.InSync, row.Target = on, on }), start)
 	}
-	deletes := func(since partition.Version) bool {
+	deletes := func(since partition.RingVersion) bool {
 		n.Receive(1, 1, &Drop{Term: 10, Since: since, Log: had}, start)
 		return slices.ContainsFunc(n.Writes(0), func(w Write) bool { return w.Drop })
 	}
@@ -93,7 +93,7 @@ func TestReplicaIgnoresOutdatedRequestToDeleteIt(t *testing.T) {
 func TestReplicaIsNotDeletedWhileMapListsItAsFormerlyInSync(t *testing.T) {
 	for _, former := range [][]partition.NodeID{nil, {3}} {
 		m := inSync(1, 2, 3)
-		m.Table[0].InSync, m.Table[0].Target, m.Table[0].Former = []partition.NodeID{1}, []partition.NodeID{1, 2}, former
+		m.Rows[0].InSync, m.Rows[0].Target, m.Rows[0].Former = []partition.NodeID{1}, []partition.NodeID{1, 2}, former
 		n := New(DefaultConfig(3, 1), map[partition.ID]partition.Position{0: {LogStart: 1}}, start)
 		n.SetMap(m, start)
 		n.Tick(start.Add(tick))

@@ -34,8 +34,8 @@ type inTransit struct {
 
 func newPair(t *testing.T, partitions int) *pair {
 	m := inSync(1, 2)
-	for m.Settings.Partitions = partitions; len(m.Table) < partitions; {
-		m.Table = append(m.Table, m.Table[0])
+	for m.Settings.Partitions = partitions; len(m.Rows) < partitions; {
+		m.Rows = append(m.Rows, m.Rows[0])
 	}
 	p := &pair{T: t, primary: New(DefaultConfig(1, 1), nil, start), follower: New(DefaultConfig(2, 1), nil, start), now: start}
 	p.primary.SetMap(m, start)
@@ -239,9 +239,9 @@ func TestAppendBatchFitsItsLane(t *testing.T) {
 
 	m := onePartition(1, 2)
 	m.Settings.Partitions = partitions
-	m.Table[0].InSync = m.Table[0].Target
-	for len(m.Table) < partitions {
-		m.Table = append(m.Table, m.Table[0])
+	m.Rows[0].InSync = m.Rows[0].Target
+	for len(m.Rows) < partitions {
+		m.Rows = append(m.Rows, m.Rows[0])
 	}
 
 	n := New(DefaultConfig(1, 1), nil, start)
@@ -283,7 +283,7 @@ func TestAppendBatchFitsItsLane(t *testing.T) {
 func TestResendSkipsSuspectPeer(t *testing.T) {
 	m := onePartition(1, 2)
 	m.Settings.Partitions = 1
-	m.Table[0].InSync = m.Table[0].Target
+	m.Rows[0].InSync = m.Rows[0].Target
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	n.Receive(2, 1, &Report{Term: 10}, start)

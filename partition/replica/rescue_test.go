@@ -32,9 +32,9 @@ func TestEntriesRolledBackByOperatorAreNotReimported(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	ahead := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, Commit: 50, LogStart: 1, Terms: terms}
 	behind := partition.Position{Last: partition.EntryID{Term: 5, Seq: 40}, Commit: 40, LogStart: 1, Terms: terms}
-	for _, rolledBackAt := range []partition.Version{0, 8} {
+	for _, rolledBackAt := range []partition.RingVersion{0, 8} {
 		m := onePartition(1, 2)
-		m.Table[0].RolledBackAt = rolledBackAt
+		m.Rows[0].RolledBackAt = rolledBackAt
 		m.Peers[1].State = partition.Leaving // otherwise the replica would be readmitted
 		n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: ahead}, start)
 		n.SetMap(m, start)

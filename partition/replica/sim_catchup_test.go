@@ -19,7 +19,7 @@ func playCatchUp(seed uint64) (*simulation, error) {
 	w := faultFreeCluster(seed)
 	w.chunkTime, w.maxCompacted = time.Duration(100+w.rng.IntN(900))*time.Millisecond, math.MaxInt
 	for _, n := range w.nodes {
-		n.core.cfg.WindowBytes = 30
+		n.core.cfg.LogTailBytes = 30
 	}
 	w.windowBytes = 30
 	if err := w.settleWhileWritten(); err != nil {
@@ -58,9 +58,9 @@ func playCatchUp(seed uint64) (*simulation, error) {
 	}
 
 	for to, count := range w.oracle.snapshots {
-		if count > 1 || slices.Contains(before.Table[to.partition].InSync, to.node) {
+		if count > 1 || slices.Contains(before.Rows[to.partition].InSync, to.node) {
 			return w, fmt.Errorf("node %d has got %d snapshots of partition %d, which was on %v",
-				to.node, count, to.partition, before.Table[to.partition].InSync)
+				to.node, count, to.partition, before.Rows[to.partition].InSync)
 		}
 	}
 	return w, nil
@@ -117,7 +117,7 @@ func TestSnapshotResumesAfterBriefFault(t *testing.T) {
 			w.after(time.Second, func() { n.lag = 0 })
 		},
 		"acknowledgements are lost": func(w *simulation, n *simNode) {
-			pair := [2]partition.NodeID{n.id, w.raft.latest().Table[0].Primary}
+			pair := [2]partition.NodeID{n.id, w.raft.latest().Rows[0].Primary}
 			w.cuts[pair] = true
 			w.after(600*time.Millisecond, func() { delete(w.cuts, pair) })
 		},
@@ -125,15 +125,15 @@ func TestSnapshotResumesAfterBriefFault(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := faultFreeCluster(1)
 			w.waitUntil(t, "all keys are written", func() bool {
-				return w.settled() && len(w.oracle.history[0]) > 50 && len(w.node(w.raft.latest().Table[0].Primary).disk[0].data) == simKeys
+				return w.settled() && len(w.oracle.history[0]) > 50 && len(w.node(w.raft.latest().Rows[0].Primary).disk[0].data) == simKeys
 			})
 			w.chunkTime, w.clientsStopped = 300*time.Millisecond, true
-			row := w.raft.latest().Table[0]
+			row := w.raft.latest().Rows[0]
 			receiver := w.node(row.Target[2])
 
 			clear(w.oracle.snapshots)
 			w.corruptReplica(receiver, 0)
-			receiver.input(func(health.Instant) { receiver.core.ReportDamage(0) })
+			receiver.input(func(health.Instant) { receiver.core.ReportCorruption(0) })
 			w.waitUntil(t, "the snapshot is under way", func() bool {
 				tr := w.node(row.Primary).core.replica(0).primary.progress(receiver.id).transfer
 				return tr != nil && tr.isInProgress()

@@ -16,7 +16,7 @@ type simClient struct {
 	id        int
 	only      []partition.ID // the partitions to use; nil means all
 	committed [simPartitions]partition.Seq
-	seen      map[string]partition.Stamp
+	seen      map[string]partition.Timestamp
 	call      *simCall
 	isRetired bool // the client starts no more operations
 }
@@ -33,11 +33,11 @@ type simCall struct {
 	done      bool
 	ids       []partition.OpID // every operation ID used so far
 	// version is the ring version that the latest attempt used. A retry never goes back to an older map.
-	version partition.Version
+	version partition.RingVersion
 
 	then        func() // if set, called on completion instead of starting the next operation
 	hasResponse bool
-	outcome     partition.Outcome // a read sets only Stamp
+	outcome     partition.Outcome // a read sets only Timestamp
 	record      partition.Record
 }
 
@@ -52,7 +52,7 @@ func (c *simClient) next() {
 	}
 
 	if c.seen == nil {
-		c.seen = map[string]partition.Stamp{}
+		c.seen = map[string]partition.Timestamp{}
 	}
 	id := partition.ID(w.rng.IntN(simPartitions))
 	if c.only != nil {
@@ -78,18 +78,18 @@ func (c *simClient) next() {
 	case 4:
 		call.op.Condition.IfAbsent = true
 	case 9:
-		call.op.KeepEnd = true
+		call.op.KeepExpiry = true
 	case 5:
-		call.op.Condition.IfStamp = []partition.Stamp{c.seen[key]}
+		call.op.Condition.IfTimestamp = []partition.Timestamp{c.seen[key]}
 	case 6:
 		call.op.Kind = partition.OpImport
 		if w.rng.IntN(3) == 0 {
 			call.op.Kind = partition.OpImportDelete
 		}
 		// Choose a timestamp close to the last one that the client saw for the key.
-		call.op.Stamp = c.seen[key] + partition.Stamp(w.rng.IntN(1000)) - 500
-		if call.op.Stamp > 1<<62 || call.op.Stamp == 0 {
-			call.op.Stamp = partition.Stamp(w.nextOp + 1)
+		call.op.Timestamp = c.seen[key] + partition.Timestamp(w.rng.IntN(1000)) - 500
+		if call.op.Timestamp > 1<<62 || call.op.Timestamp == 0 {
+			call.op.Timestamp = partition.Timestamp(w.nextOp + 1)
 		}
 	case 7:
 		call.op.Kind = partition.OpSweep
@@ -97,7 +97,7 @@ func (c *simClient) next() {
 		call.op.Kind, call.op.Add = partition.OpAdd, w.anyAdd()
 		switch w.rng.IntN(4) {
 		case 0:
-			call.op.Condition.IfStamp = []partition.Stamp{c.seen[key]}
+			call.op.Condition.IfTimestamp = []partition.Timestamp{c.seen[key]}
 		case 1:
 			call.op.Condition.IfPresent = true
 		}
@@ -133,7 +133,7 @@ func (k *simCall) newID(committed partition.Seq) {
 	if k.op.Kind == partition.OpAdd {
 		k.client.w.oracle.addends[k.op.ID] = k.op.Add.By
 	}
-	if k.op.KeepEnd || k.op.Kind == partition.OpAdd {
+	if k.op.KeepExpiry || k.op.Kind == partition.OpAdd {
 		k.client.w.oracle.keepsExpiry[k.op.ID] = true
 	}
 	k.ids = append(k.ids, k.op.ID)
@@ -158,7 +158,7 @@ func (k *simCall) attempt() {
 	}
 
 	k.version = via.core.m.Version
-	row := via.core.m.Table[k.partition]
+	row := via.core.m.Rows[k.partition]
 	to := w.node(row.Primary)
 	k.op.Attempt++
 	op := k.op
@@ -211,7 +211,7 @@ func (k *simCall) onResponse(out partition.Outcome, rec partition.KeyState, err 
 	case err == nil:
 		k.done, k.hasResponse, k.outcome = true, true, out
 		if rec.Found && !rec.Tombstone {
-			k.record, k.outcome.Stamp = rec.Record, rec.Stamp
+			k.record, k.outcome.Timestamp = rec.Record, rec.Timestamp
 		}
 		if w.restore.done {
 			w.restore.recordWrite(&k.op, out)
@@ -221,8 +221,8 @@ func (k *simCall) onResponse(out partition.Outcome, rec partition.KeyState, err 
 
 		w.observe()
 		if k.read {
-			w.oracle.checkRead(w, k, rec.Found && !rec.Tombstone, rec.Stamp)
-			k.client.seen[string(k.op.Key)] = rec.Stamp
+			w.oracle.checkRead(w, k, rec.Found && !rec.Tombstone, rec.Timestamp)
+			k.client.seen[string(k.op.Key)] = rec.Timestamp
 		} else {
 			k.client.committed[k.partition] = max(k.client.committed[k.partition], out.Commit)
 			w.oracle.checkWrite(w, k, out)
@@ -313,7 +313,7 @@ func (n *simNode) propose(op partition.Op, seen Lookup, done func(partition.Outc
 
 // get is a linearizable read.
 func (n *simNode) get(id partition.ID, term partition.Term, key []byte, done func(partition.Outcome, partition.KeyState, error)) {
-	if n.core.m == nil || n.core.m.Table[id].Primary != n.id || n.core.m.Table[id].Term != term {
+	if n.core.m == nil || n.core.m.Rows[id].Primary != n.id || n.core.m.Rows[id].Term != term {
 		done(partition.Outcome{}, partition.KeyState{}, partition.ErrNotPrimary)
 		return
 	}
@@ -377,7 +377,7 @@ func (n *simNode) finishRead(id partition.ID, state partition.KeyState, err erro
 // expire removes a key whose value has expired, and then calls done.
 func (n *simNode) expire(id partition.ID, key []byte, done func(error)) {
 	n.w.nextOp++
-	op := partition.Op{Kind: partition.OpExpire, Key: key, Attempt: 1, Term: n.core.m.Table[id].Term}
+	op := partition.Op{Kind: partition.OpExpire, Key: key, Attempt: 1, Term: n.core.m.Rows[id].Term}
 	op.ID = partition.OpID{Node: expirer, Incarnation: 1, Counter: n.w.nextOp}
 	if c := n.core.replica(id); c != nil {
 		op.MadeAfter = c.log.Commit

@@ -16,7 +16,7 @@ type diskReplica struct {
 	log     []partition.LogRecord
 	data    map[string]partition.Record
 	missing *partition.Missing
-	stamp   partition.Stamp
+	stamp   partition.Timestamp
 	commit  partition.Seq
 	// compacted holds the records that precede log; a real store keeps only their keys. floor is the entry just before
 	// them.
@@ -41,7 +41,7 @@ func (d *diskReplica) last() partition.EntryID {
 
 func (d *diskReplica) position() partition.Position {
 	pos := partition.Position{
-		Last: d.last(), LogStart: d.base.Seq + 1, Stamp: d.stamp, Commit: d.commit, Missing: d.missing,
+		Last: d.last(), LogStart: d.base.Seq + 1, Timestamp: d.stamp, Commit: d.commit, Missing: d.missing,
 	}
 	first := d.base
 	if pos.Compacted.Entries = partition.Seq(len(d.compacted)); len(d.compacted) > 0 {
@@ -61,14 +61,14 @@ func (d *diskReplica) position() partition.Position {
 func (d *diskReplica) append(e *partition.Entry) {
 	r := e.LogRecord
 	d.log = append(d.log, r)
-	if !r.Import {
-		d.stamp = max(d.stamp, r.Stamp)
+	if !r.KeepsTimestamp {
+		d.stamp = max(d.stamp, r.Timestamp)
 	}
 	switch r.Kind {
 	case partition.EntryPut:
-		d.data[string(r.Key)] = partition.Record{Stamp: r.Stamp, Expires: e.Expires, Value: e.Value}
+		d.data[string(r.Key)] = partition.Record{Timestamp: r.Timestamp, Expires: e.Expires, Value: e.Value}
 	case partition.EntryTombstone:
-		d.data[string(r.Key)] = partition.Record{Stamp: r.Stamp, Tombstone: true}
+		d.data[string(r.Key)] = partition.Record{Timestamp: r.Timestamp, Tombstone: true}
 	case partition.EntryDelete:
 		delete(d.data, string(r.Key))
 	}
@@ -99,7 +99,7 @@ func (d *diskReplica) begin(h *partition.TransferHead) {
 		panic(fmt.Sprintf("a transfer after %v with %d records begins on a log that ends at %v", h.After, len(h.Records), d.last()))
 	}
 	d.log = append(d.log, h.Records...)
-	d.stamp = max(d.stamp, h.Position.Stamp)
+	d.stamp = max(d.stamp, h.Position.Timestamp)
 }
 
 // trim drops or compacts the log records up to w.Trim. A compacted part with more than limit entries is dropped, unless
@@ -282,7 +282,7 @@ func (n *simNode) unreadable(id partition.ID) bool {
 	if d == nil || !d.corrupt {
 		return false
 	}
-	n.input(func(now health.Instant) { n.core.ReportDamage(id) })
+	n.input(func(now health.Instant) { n.core.ReportCorruption(id) })
 	return true
 }
 

@@ -44,7 +44,7 @@ func (w *simulation) disturb() {
 		w.logf("the disk of node %d takes %v longer for %v", n.id, n.lag, d)
 		w.after(d, func() { n.lag = 0 })
 	case 15:
-		w.raft.closeStamp(partition.Stamp(time.Duration(n.clock()) / time.Microsecond))
+		w.raft.closeTimestamp(partition.Timestamp(time.Duration(n.clock()) / time.Microsecond))
 	case 14:
 		w.fillDisk(n)
 	case 13:
@@ -177,7 +177,7 @@ func (w *simulation) blackholePath(n *simNode) {
 // for example if another in-sync replica is corrupt, or a pending proposal could make this replica the last.
 func (w *simulation) corruptReplica(n *simNode, id partition.ID) bool {
 	d := n.disk[id]
-	row := &w.raft.latest().Table[id]
+	row := &w.raft.latest().Rows[id]
 	if w.restore.node != nil || d == nil || d.corrupt || !slices.ContainsFunc(row.InSync, func(o partition.NodeID) bool { return o != n.id }) {
 		return false
 	}
@@ -214,6 +214,6 @@ func (w *simulation) corruptAtStart(n *simNode) {
 func (w *simulation) corruptRunning(n *simNode) {
 	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.corruptReplica(n, id) {
 		w.oracle.corrupt++
-		n.input(func(now health.Instant) { n.core.ReportDamage(id) })
+		n.input(func(now health.Instant) { n.core.ReportCorruption(id) })
 	}
 }

@@ -40,8 +40,8 @@ func (w *simulation) settled() bool {
 			return false
 		}
 	}
-	for i := range m.Table {
-		if c := w.node(m.Table[i].Primary).core.replica(partition.ID(i)); !m.Table[i].Settled() || c.primary == nil || c.primary.phase != serving {
+	for i := range m.Rows {
+		if c := w.node(m.Rows[i].Primary).core.replica(partition.ID(i)); !m.Rows[i].Settled() || c.primary == nil || c.primary.phase != serving {
 			return false
 		}
 	}
@@ -50,7 +50,7 @@ func (w *simulation) settled() bool {
 
 // rolesOf returns how many partitions a node leads, and how many in-sync sets it is in.
 func rolesOf(w *simulation, id partition.NodeID) (leads, inSync int) {
-	for _, row := range w.raft.latest().Table {
+	for _, row := range w.raft.latest().Rows {
 		if row.Primary == id {
 			leads++
 		}
@@ -64,8 +64,8 @@ func rolesOf(w *simulation, id partition.NodeID) (leads, inSync int) {
 // withSpareReplicas returns a settled cluster in which each partition still accepts writes after losing one replica.
 func withSpareReplicas(t *testing.T, seed uint64) *simulation {
 	w := faultFreeCluster(seed)
-	for i := range w.raft.latest().Table {
-		w.raft.latest().Table[i].MinInSync = simReplicas - 1
+	for i := range w.raft.latest().Rows {
+		w.raft.latest().Rows[i].MinInSync = simReplicas - 1
 	}
 	w.waitUntil(t, "settled", w.settled)
 	return w

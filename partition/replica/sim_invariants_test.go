@@ -31,8 +31,8 @@ import (
 func (w *simulation) check() {
 	w.observe()
 	m := w.raft.latest()
-	for id := range m.Table {
-		w.checkRow(partition.ID(id), &m.Table[id])
+	for id := range m.Rows {
+		w.checkRow(partition.ID(id), &m.Rows[id])
 	}
 	for _, n := range w.nodes {
 		if n.core != nil && n.core.up && n.stoppedAt == 0 { // a node does nothing during a clock stall
@@ -118,8 +118,8 @@ func (w *simulation) checkNode(n *simNode) {
 // checkSummary verifies that a read of any key would succeed in each partition that Contended reports as uncontended.
 func (w *simulation) checkSummary(n *Node) {
 	contended, ok := n.Contended(n.m.Version, nil, nil, n.now)
-	for id := range partition.ID(len(n.m.Table)) {
-		row := &n.m.Table[id]
+	for id := range partition.ID(len(n.m.Rows)) {
+		row := &n.m.Rows[id]
 		if !ok || row.Primary != n.cfg.Self || slices.Contains(contended, id) {
 			continue
 		}
@@ -158,8 +158,8 @@ func (w *simulation) checkReplay(n *simNode, id partition.ID, d *diskReplica) {
 // checkEnd verifies that the cluster has converged after the faults (invariant 15).
 func (w *simulation) checkEnd() error {
 	m := w.raft.latest()
-	for id := range m.Table {
-		row := &m.Table[id]
+	for id := range m.Rows {
+		row := &m.Rows[id]
 		if !row.Settled() {
 			return fmt.Errorf("invariant 15: partition %d is not settled: %+v", id, *row)
 		}

@@ -43,8 +43,8 @@ func newMinority(seed uint64) *minority {
 		replicas = 2
 	}
 
-	for i := range first.Table {
-		row := &first.Table[i]
+	for i := range first.Rows {
+		row := &first.Rows[i]
 		row.Target = nil
 		for _, j := range m.rng.Perm(len(first.Peers)) {
 			isBeside := func(id partition.NodeID) bool { return m.sameDomain(id, first.Peers[j].ID) }
@@ -59,7 +59,7 @@ func newMinority(seed uint64) *minority {
 		m.after(0, client.next)
 	}
 
-	victim := first.Table[0].Target[m.rng.IntN(replicas)]
+	victim := first.Rows[0].Target[m.rng.IntN(replicas)]
 	for _, n := range m.nodes {
 		if m.sameDomain(n.id, victim) {
 			m.inside = append(m.inside, n)
@@ -161,7 +161,7 @@ func (m *minority) play() (longest time.Duration, err error) {
 		}
 
 		oldest = m.now
-		for id, row := range m.raft.latest().Table {
+		for id, row := range m.raft.latest().Rows {
 			if !slices.ContainsFunc(m.outside, func(n *simNode) bool { return slices.Contains(row.InSync, n.id) }) {
 				return longest, fmt.Errorf("only the minority is in sync for partition %d: %+v", id, row)
 			}

@@ -61,8 +61,8 @@ type committedEntry struct {
 
 // closedTimestamp is the highest closed timestamp that a primary could have reported to a changefeed.
 type closedTimestamp struct {
-	after partition.Seq   // the commit sequence at that time
-	stamp partition.Stamp // later entries must have higher timestamps, or be imports
+	after partition.Seq       // the commit sequence at that time
+	stamp partition.Timestamp // later entries must have higher timestamps, or be imports
 }
 
 // lifetime is a value's TTL, counted from the invocation of its write.
@@ -120,7 +120,7 @@ func (t *oracle) recordStored(id partition.ID, prev partition.EntryID, e partiti
 		return
 	}
 	k := known.entry
-	if known.prev != prev || k.Op != e.Op || k.Stamp != e.Stamp || k.Sum != e.Sum || k.Kind != e.Kind || k.Expires != e.Expires || string(k.Key) != string(e.Key) || string(k.Value) != string(e.Value) {
+	if known.prev != prev || k.Op != e.Op || k.Timestamp != e.Timestamp || k.Sum != e.Sum || k.Kind != e.Kind || k.Expires != e.Expires || string(k.Key) != string(e.Key) || string(k.Value) != string(e.Value) {
 		t.fail("invariant 6: partition %d: ID %v names two entries: after %v and after %v", id, e.ID, known.prev, prev)
 	}
 }
@@ -153,7 +153,7 @@ func (t *oracle) isReplay(data, replayed map[string]partition.Record) bool {
 		}
 	}
 	return maps.EqualFunc(data, replayed, func(x, y partition.Record) bool {
-		return x.Stamp == y.Stamp && x.Tombstone == y.Tombstone && x.Expires == y.Expires && string(x.Value) == string(y.Value)
+		return x.Timestamp == y.Timestamp && x.Tombstone == y.Tombstone && x.Expires == y.Expires && string(x.Value) == string(y.Value)
 	})
 }
 
@@ -214,8 +214,8 @@ func (w *simulation) recordCommit(n *simNode, r *localReplica, seq partition.Seq
 		}
 	}
 
-	if e := &l.entry; !e.Import && e.Stamp <= t.closed[r.id].stamp {
-		t.fail("closed timestamp: entry %v of partition %d has timestamp %d, after a primary had closed %+v", at, r.id, e.Stamp, t.closed[r.id])
+	if e := &l.entry; !e.KeepsTimestamp && e.Timestamp <= t.closed[r.id].stamp {
+		t.fail("closed timestamp: entry %v of partition %d has timestamp %d, after a primary had closed %+v", at, r.id, e.Timestamp, t.closed[r.id])
 	}
 
 	t.history[r.id] = append(t.history[r.id], committedEntry{l, w.now})
@@ -296,10 +296,10 @@ func (t *oracle) checkExpired(w *simulation, id partition.ID, e *partition.Entry
 }
 
 // checkRead verifies that a read is linearizable (invariant 14), and returned no long-expired value.
-func (t *oracle) checkRead(w *simulation, k *simCall, found bool, stamp partition.Stamp) {
+func (t *oracle) checkRead(w *simulation, k *simCall, found bool, stamp partition.Timestamp) {
 	t.reads++
 	t.lastRead[k.partition] = w.now
-	if f, ok := t.lastCommitted(k.partition, k.op.Key); ok && found && f.entry.Stamp == stamp {
+	if f, ok := t.lastCommitted(k.partition, k.op.Key); ok && found && f.entry.Timestamp == stamp {
 		l, ends := t.lifetimes[f.entry.Op]
 		if ends && float64(k.start-f.at) > float64(l.ttl)*(1+simDrift)+float64(simLate) {
 			t.fail("a call at %v on %s got the value of %v, which was to live for %v", k.start, k.op.Key, f.at, l.ttl)
@@ -314,13 +314,13 @@ func (t *oracle) checkRead(w *simulation, k *simCall, found bool, stamp partitio
 
 // hadStateDuring reports whether the call's key was in the given state (missing, or with that timestamp) at any time
 // since the call began.
-func (t *oracle) hadStateDuring(k *simCall, found bool, stamp partition.Stamp) bool {
+func (t *oracle) hadStateDuring(k *simCall, found bool, stamp partition.Timestamp) bool {
 	for _, f := range slices.Backward(t.history[k.partition]) {
 		if string(f.entry.Key) != string(k.op.Key) {
 			continue
 		}
 		hasValue := f.entry.Kind == partition.EntryPut
-		if hasValue == found && (!found || f.entry.Stamp == stamp) {
+		if hasValue == found && (!found || f.entry.Timestamp == stamp) {
 			return true
 		}
 		if f.at < k.start { // all earlier states ended before the call began
@@ -334,7 +334,7 @@ func (t *oracle) hadStateDuring(k *simCall, found bool, stamp partition.Stamp) b
 // responses that reach the client: an abandoned attempt may report a failed condition although a retry has written.
 func (t *oracle) checkMinInSync(n *simNode, op *partition.Op) {
 	at, written := t.ops[op.ID]
-	row := n.core.m.Table[partition.Of(op.Key, simPartitions)]
+	row := n.core.m.Rows[partition.Of(op.Key, simPartitions)]
 	if written && (op.Kind == partition.OpPut || op.Kind == partition.OpDelete) && len(row.InSync) < row.MinInSync {
 		t.fail("invariant 3: operation %v, which is %v, was acknowledged with replicas on %v, %d are needed", op.ID, at, row.InSync, row.MinInSync)
 	}
@@ -351,7 +351,7 @@ func (t *oracle) checkWrite(w *simulation, k *simCall, out partition.Outcome) {
 
 		f := t.history[k.partition][at.Seq-1]
 		t.lastWrite[k.partition] = w.now
-		if f.at < k.start || f.entry.Kind == partition.EntryPut && out.Stamp != f.entry.Stamp || out.Failed || out.Sum != f.entry.Sum {
+		if f.at < k.start || f.entry.Kind == partition.EntryPut && out.Timestamp != f.entry.Timestamp || out.Failed || out.Sum != f.entry.Sum {
 			t.fail("operation %v is %v, committed at %v, called at %v, but got %+v", id, at, f.at, k.start, out)
 		}
 		return
@@ -368,7 +368,7 @@ func (t *oracle) checkWrite(w *simulation, k *simCall, out partition.Outcome) {
 		return
 	}
 
-	t.checkRead(w, k, out.Existed, out.Stamp)
+	t.checkRead(w, k, out.Existed, out.Timestamp)
 	if k.op.Kind == partition.OpAdd {
 		t.checkFailedAdd(k, out)
 	}
@@ -384,7 +384,7 @@ func (t *oracle) checkFailedAdd(k *simCall, out partition.Outcome) {
 		return
 	}
 	for _, f := range slices.Backward(t.history[k.partition]) {
-		if s := f.entry.State(); string(f.entry.Key) == string(k.op.Key) && s.Found && !s.Tombstone && s.Stamp == out.Stamp {
+		if s := f.entry.State(); string(f.entry.Key) == string(k.op.Key) && s.Found && !s.Tombstone && s.Timestamp == out.Timestamp {
 			c, _ := partition.ContentOf(s.Value)
 			if n, err := c.Number(); n != out.Sum || out.NoNumber != (err != nil) {
 				t.fail("an add to %s got %+v, it has %d, %v", k.op.Key, out, n, err)

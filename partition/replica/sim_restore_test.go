@@ -16,10 +16,10 @@ import (
 // may then serve old values, so most invariants no longer hold. But every entry that another in-sync replica has stored
 // as committed must survive, and so must all puts after the rollback.
 type restore struct {
-	node     *simNode                      // nil if no disk is rolled back in this history
-	disk     map[partition.ID]*diskReplica // the old disk image that the node restarts from
-	done     bool                          // the rollback has happened
-	minStamp map[string]partition.Stamp    // the lowest timestamp that each key may have in the end
+	node     *simNode                       // nil if no disk is rolled back in this history
+	disk     map[partition.ID]*diskReplica  // the old disk image that the node restarts from
+	done     bool                           // the rollback has happened
+	minStamp map[string]partition.Timestamp // the lowest timestamp that each key may have in the end
 }
 
 // plan schedules the rollback of a random node's disk, towards the end of the faults.
@@ -47,8 +47,8 @@ func (r *restore) rollBack(w *simulation) {
 		n.crash()
 	}
 	w.logf("the disk of node %d is rolled back", r.node.id)
-	r.node.disk, r.done, r.minStamp = r.disk, true, make(map[string]partition.Stamp)
-	for i, row := range w.raft.latest().Table {
+	r.node.disk, r.done, r.minStamp = r.disk, true, make(map[string]partition.Timestamp)
+	for i, row := range w.raft.latest().Rows {
 		id, proven := partition.ID(i), 0
 		for _, n := range row.InSync {
 			if d := w.node(n).disk[id]; d != nil && n != r.node.id {
@@ -56,7 +56,7 @@ func (r *restore) rollBack(w *simulation) {
 			}
 		}
 		for _, f := range w.oracle.history[id][:min(proven, len(w.oracle.history[id]))] {
-			r.minStamp[string(f.entry.Key)] = f.entry.Stamp
+			r.minStamp[string(f.entry.Key)] = f.entry.Timestamp
 		}
 	}
 	r.node.start()
@@ -66,14 +66,14 @@ func (r *restore) rollBack(w *simulation) {
 // the put was not lost.
 func (r *restore) recordWrite(op *partition.Op, out partition.Outcome) {
 	if op.Kind == partition.OpPut && !out.Failed {
-		r.minStamp[string(op.Key)] = max(r.minStamp[string(op.Key)], out.Stamp)
+		r.minStamp[string(op.Key)] = max(r.minStamp[string(op.Key)], out.Timestamp)
 	}
 }
 
 // check verifies the final state of a replica.
 func (r *restore) check(w *simulation, id partition.ID, d *diskReplica) error {
 	for _, key := range w.oracle.keys[id] {
-		if want := r.minStamp[key]; want > 0 && d.data[key].Stamp < want {
+		if want := r.minStamp[key]; want > 0 && d.data[key].Timestamp < want {
 			return fmt.Errorf("the disk of node %d was rolled back: key %s has %+v in the end, it had %d before",
 				r.node.id, key, d.data[key], want)
 		}
@@ -108,11 +108,11 @@ func (n *simNode) rescue(job Job) {
 			return
 		}
 
-		rec, row := d.data[keys[0]], n.w.raft.latest().Table[job.Partition]
+		rec, row := d.data[keys[0]], n.w.raft.latest().Rows[job.Partition]
 		n.w.nextOp++
 		op := partition.Op{
 			ID:   partition.OpID{Node: n.id, Incarnation: n.inc, Counter: n.w.nextOp},
-			Kind: partition.OpImport, Key: []byte(keys[0]), Stamp: rec.Stamp, Value: rec.Value,
+			Kind: partition.OpImport, Key: []byte(keys[0]), Timestamp: rec.Timestamp, Value: rec.Value,
 			Term: row.Term, Attempt: 1, MadeAfter: committed,
 		}
 		if rec.Tombstone {

@@ -36,7 +36,7 @@ func (a *audits) next(c *simClient, done func()) {
 
 	switch a.w.rng.IntN(12) {
 	case 0:
-		a.transact([]txn.Line{a.anyWrite(c, keys[0]), a.anyWrite(c, keys[1])}, a.sometimes(), func(*simRequest) { done() })
+		a.transact([]txn.Operation{a.anyWrite(c, keys[0]), a.anyWrite(c, keys[1])}, a.sometimes(), func(*simRequest) { done() })
 	case 1:
 		a.inTurn(c, done, a.anyWrite(c, keys[0]).Op, a.anyWrite(c, keys[1]).Op)
 	// The audit is inconsistent if it reads the first key before these writes, and the second key between them.
@@ -59,7 +59,7 @@ func (a *audits) audit(c *simClient, keys []string, done func()) {
 	a.transact(lines, false, func(r *simRequest) {
 		for i := 0; r.succeeded() && i < len(keys); i++ {
 			res := r.response.Results[i]
-			c.seen[keys[i]] = res.Stamp
+			c.seen[keys[i]] = res.Timestamp
 			if res.Existed && lines[i].Get {
 				a.saved[keys[i]] = res
 			}
@@ -72,7 +72,7 @@ func (a *audits) audit(c *simClient, keys []string, done func()) {
 func (a *audits) changeAndUndo(key string) (change, undo partition.Op) {
 	remove := partition.Op{Kind: partition.OpDelete, Key: []byte(key)}
 	saved, isSaved := a.saved[key]
-	bringBack := partition.Op{Kind: partition.OpRestore, Key: []byte(key), Stamp: saved.Stamp, Value: saved.Value}
+	bringBack := partition.Op{Kind: partition.OpRestore, Key: []byte(key), Timestamp: saved.Timestamp, Value: saved.Value}
 
 	switch way := a.w.rng.IntN(4); {
 	case way == 0 || !isSaved:
@@ -102,7 +102,7 @@ func playAudits(seed uint64) (*simulation, error) {
 	defer w.stopSessions()
 	w.addTransactions(workloadKind{"audits", newAudits})
 	if seed%3 == 0 {
-		w.oldRelease = map[partition.NodeID]bool{w.raft.latest().Table[0].Primary: true}
+		w.oldRelease = map[partition.NodeID]bool{w.raft.latest().Rows[0].Primary: true}
 	}
 
 	// An audit needs many consecutive messages. Start without faults and keep loss rates low, or few audits would reach
@@ -119,7 +119,7 @@ func playAudits(seed uint64) (*simulation, error) {
 
 // failPrimary crashes or isolates the primary of a partition, or has it hand over.
 func (w *simulation) failPrimary() {
-	n := w.node(w.raft.latest().Table[w.rng.IntN(simPartitions)].Primary)
+	n := w.node(w.raft.latest().Rows[w.rng.IntN(simPartitions)].Primary)
 	switch w.rng.IntN(3) {
 	case 0:
 		n.crash()

@@ -42,7 +42,7 @@ func (l *lists) next(c *simClient, done func()) {
 		for i, res := range read.response.Results {
 			old := textOf(res.Value)
 			longer := fmt.Sprintf("%s %d", old, l.elements)
-			lines[i] = put(lines[i].Op.Key, longer, ifUnchanged(res.Stamp))
+			lines[i] = put(lines[i].Op.Key, longer, ifUnchanged(res.Timestamp))
 			update.Ops[i] = lincheck.Op{Kind: lincheck.Write, Key: keys[i], Value: longer, If: &lincheck.Value{Text: old}}
 		}
 

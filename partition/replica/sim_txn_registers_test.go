@@ -28,14 +28,14 @@ type timedCall struct {
 type access struct {
 	key       int
 	condition partition.Condition // the condition that held
-	version   partition.Stamp     // the version read or written
+	version   partition.Timestamp // the version read or written
 	writes    bool
 }
 
 var registerModel = porcupine.Model{
-	Init: func() any { return [txnKeys]partition.Stamp{} },
+	Init: func() any { return [txnKeys]partition.Timestamp{} },
 	Step: func(state, input, _ any) (bool, any) {
-		versions := state.([txnKeys]partition.Stamp)
+		versions := state.([txnKeys]partition.Timestamp)
 		for _, a := range input.([]access) {
 			if v := versions[a.key]; !a.condition.Holds(v != 0, v) || !a.writes && v != a.version {
 				return false, state
@@ -60,7 +60,7 @@ func (g *registers) next(c *simClient, done func()) {
 	}
 	g.transact(lines, g.sometimes(), func(r *simRequest) {
 		for i := 0; r.succeeded() && i < len(keys); i++ {
-			c.seen[keys[i]] = r.response.Results[i].Stamp
+			c.seen[keys[i]] = r.response.Results[i].Timestamp
 		}
 		done()
 	})
@@ -82,10 +82,10 @@ func (g *registers) runSingles(c *simClient, keys []string, done func()) {
 	})
 }
 
-func (g *registers) anyWrite(c *simClient, key string) txn.Line {
+func (g *registers) anyWrite(c *simClient, key string) txn.Operation {
 	switch g.w.rng.IntN(8) {
 	case 0:
-		return txn.Line{Op: partition.Op{Kind: partition.OpDelete, Key: []byte(key)}}
+		return txn.Operation{Op: partition.Op{Kind: partition.OpDelete, Key: []byte(key)}}
 	case 1:
 		return put([]byte(key), g.w.nextOp, ifUnchanged(c.seen[key]))
 	}
@@ -106,7 +106,7 @@ func (g *registers) check([]string) error {
 
 		var all []access
 		for i, res := range results {
-			if a := g.accessOf(&r.Lines[i].Op, res.Outcome); res.Failed {
+			if a := g.accessOf(&r.Operations[i].Op, res.Outcome); res.Failed {
 				add(r.start, end, a) // each failed operation counts as a separate read
 			} else if !r.wasAnswered || r.response.Committed {
 				all = append(all, a)
@@ -134,7 +134,7 @@ func (g *registers) check([]string) error {
 }
 
 func (g *registers) accessOf(op *partition.Op, out partition.Outcome) access {
-	a := access{key: slices.Index(g.keys, string(op.Key)), version: out.Stamp}
+	a := access{key: slices.Index(g.keys, string(op.Key)), version: out.Timestamp}
 	if !out.Failed {
 		a.condition, a.writes = op.Condition, op.Kind != 0
 	}

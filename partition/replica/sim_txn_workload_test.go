@@ -41,31 +41,31 @@ func (x *simTxns) someKeys(atLeast int) []string {
 // sometimes randomly decides whether a request gets an idempotency key, for workloads that work either way.
 func (x *simTxns) sometimes() bool { return x.w.rng.IntN(3) == 0 }
 
-func gets(keys []string) (lines []txn.Line) {
+func gets(keys []string) (lines []txn.Operation) {
 	for _, key := range keys {
-		lines = append(lines, txn.Line{Op: partition.Op{Key: []byte(key)}, Get: true})
+		lines = append(lines, txn.Operation{Op: partition.Op{Key: []byte(key)}, Get: true})
 	}
 	return lines
 }
 
-func adds(keys []string, by int64) (lines []txn.Line) {
+func adds(keys []string, by int64) (lines []txn.Operation) {
 	for _, key := range keys {
-		lines = append(lines, txn.Line{Op: partition.Op{Kind: partition.OpAdd, Key: []byte(key), Add: partition.Add{By: by}}})
+		lines = append(lines, txn.Operation{Op: partition.Op{Kind: partition.OpAdd, Key: []byte(key), Add: partition.Add{By: by}}})
 	}
 	return lines
 }
 
-func put(key []byte, value any, condition partition.Condition) txn.Line {
+func put(key []byte, value any, condition partition.Condition) txn.Operation {
 	content := partition.Content{Bytes: fmt.Append(nil, value)}
-	return txn.Line{Op: partition.Op{Kind: partition.OpPut, Key: key, Value: content.Value(), Condition: condition}}
+	return txn.Operation{Op: partition.Op{Kind: partition.OpPut, Key: key, Value: content.Value(), Condition: condition}}
 }
 
 // ifUnchanged returns the condition that a key still has version, or is still missing if version is 0.
-func ifUnchanged(version partition.Stamp) partition.Condition {
+func ifUnchanged(version partition.Timestamp) partition.Condition {
 	if version == 0 {
 		return partition.Condition{IfAbsent: true}
 	}
-	return partition.Condition{IfStamp: []partition.Stamp{version}}
+	return partition.Condition{IfTimestamp: []partition.Timestamp{version}}
 }
 
 // textOf returns the content of a stored value, or "" for none.
@@ -110,9 +110,9 @@ func (b *bank) next(_ *simClient, done func()) {
 			}
 
 			from, to := r.response.Results[0], r.response.Results[1]
-			b.transact([]txn.Line{
-				put([]byte(accounts[0]), numberOf(from.Value)-amount, ifUnchanged(from.Stamp)),
-				put([]byte(accounts[1]), numberOf(to.Value)+amount, ifUnchanged(to.Stamp)),
+			b.transact([]txn.Operation{
+				put([]byte(accounts[0]), numberOf(from.Value)-amount, ifUnchanged(from.Timestamp)),
+				put([]byte(accounts[1]), numberOf(to.Value)+amount, ifUnchanged(to.Timestamp)),
 			}, b.sometimes(), end)
 		})
 	default:
@@ -169,7 +169,7 @@ func (c *counters) check(final []string) error {
 		var sums []int64
 		unknown, count := 0, parseNumber(final[i])
 		for _, r := range c.steps {
-			switch line := slices.IndexFunc(r.Lines, func(l txn.Line) bool { return string(l.Op.Key) == key }); {
+			switch line := slices.IndexFunc(r.Operations, func(l txn.Operation) bool { return string(l.Op.Key) == key }); {
 			case line >= 0 && r.succeeded():
 				sums = append(sums, r.response.Results[line].Sum)
 			case line >= 0 && r.isUnknown():
@@ -209,7 +209,7 @@ func (s sharedKeys) next(c *simClient, done func()) {
 		for i, key := range keys {
 			switch s.w.rng.IntN(8) {
 			case 0:
-				lines[i] = txn.Line{Op: partition.Op{Key: []byte(key), Condition: partition.Condition{IfPresent: true}}}
+				lines[i] = txn.Operation{Op: partition.Op{Key: []byte(key), Condition: partition.Condition{IfPresent: true}}}
 			case 1, 2, 3, 4:
 				lines[i] = s.anyWrite(c, key)
 			}
@@ -217,21 +217,21 @@ func (s sharedKeys) next(c *simClient, done func()) {
 
 		s.transact(lines, s.sometimes(), func(r *simRequest) {
 			for i := 0; r.succeeded() && i < len(keys); i++ {
-				c.seen[keys[i]] = r.response.Results[i].Stamp
+				c.seen[keys[i]] = r.response.Results[i].Timestamp
 			}
 			done()
 		})
 	}
 }
 
-func (s sharedKeys) anyWrite(c *simClient, key string) txn.Line {
+func (s sharedKeys) anyWrite(c *simClient, key string) txn.Operation {
 	w := s.w
 	line := put([]byte(key), w.nextOp, partition.Condition{})
 	switch w.rng.IntN(8) {
 	case 0:
-		return txn.Line{Op: partition.Op{Kind: partition.OpDelete, Key: []byte(key)}}
+		return txn.Operation{Op: partition.Op{Kind: partition.OpDelete, Key: []byte(key)}}
 	case 1:
-		line.Op.KeepEnd = true
+		line.Op.KeepExpiry = true
 		return line
 	case 2:
 		line.Op.Condition = ifUnchanged(c.seen[key])

@@ -27,7 +27,7 @@ func TestSlowNetworkIsNotReportedForLargeValue(t *testing.T) {
 			m := w.raft.latest()
 			version := m.Version
 
-			c := &simClient{w: w, id: 9, seen: map[string]partition.Stamp{}}
+			c := &simClient{w: w, id: 9, seen: map[string]partition.Timestamp{}}
 			call := &simCall{client: c, partition: 0, start: w.now, deadline: w.now + time.Minute}
 			call.op = partition.Op{Key: []byte(w.oracle.keys[0][0]), Kind: partition.OpPut, Value: make([]byte, 200<<10)}
 			call.newID(0)
@@ -42,7 +42,7 @@ func TestSlowNetworkIsNotReportedForLargeValue(t *testing.T) {
 					}
 				}
 				if now := w.raft.latest(); now.Version != version {
-					t.Errorf("%v: map %d: %+v", w.now-begin, now.Version, now.Table)
+					t.Errorf("%v: map %d: %+v", w.now-begin, now.Version, now.Rows)
 					version = now.Version
 				}
 				if call.done && w.now > begin+40*time.Second {
@@ -64,7 +64,7 @@ func TestSlowNetworkIsNotReportedForLargeForwardedRequests(t *testing.T) {
 		for _, n := range w.nodes {
 			n.core.cfg.LargeEntry = defaultLargeEntry // a large write would wait behind the request, and lose a replica
 		}
-		row := w.raft.latest().Table[0]
+		row := w.raft.latest().Rows[0]
 		version := w.raft.latest().Version
 		w.lastArrival[simConn{row.Primary, row.Target[1], partition.Bulk}] = w.now + 14*time.Second // 16 MiB at 10 Mbit/s
 		end := w.now + 30*time.Second
@@ -77,7 +77,7 @@ func TestSlowNetworkIsNotReportedForLargeForwardedRequests(t *testing.T) {
 			}
 		}
 		if now := w.raft.latest(); now.Version != version {
-			t.Errorf("seed %d: the map went from version %d to %d: %+v", w.seed, version, now.Version, now.Table)
+			t.Errorf("seed %d: the map went from version %d to %d: %+v", w.seed, version, now.Version, now.Rows)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func TestLargeValueMovesOverSlowLink(t *testing.T) {
 
 		w.clientsStopped = true
 		w.runFor(t, 5*time.Second)
-		c := &simClient{w: w, id: 9, seen: map[string]partition.Stamp{}}
+		c := &simClient{w: w, id: 9, seen: map[string]partition.Timestamp{}}
 		call := &simCall{client: c, partition: 0, start: w.now, deadline: w.now + time.Minute}
 		call.op = partition.Op{Key: []byte(w.oracle.keys[0][0]), Kind: partition.OpPut, Value: make([]byte, 200<<10)}
 		call.newID(0)
@@ -133,7 +133,7 @@ func TestLargeValueMovesOverSlowLink(t *testing.T) {
 func TestSlowNetworkIsNotReportedWhileTakeoverWaitsForRaft(t *testing.T) {
 	for seed := range soak.Size[uint64](10, 40) {
 		w := withSpareReplicas(t, 7001+2*seed)
-		row := w.raft.latest().Table[0]
+		row := w.raft.latest().Rows[0]
 		old := w.node(row.Primary)
 		w.raft.haltedUntil = w.now + 10*time.Second
 		old.pause(2500*time.Millisecond, false)
@@ -156,11 +156,11 @@ func TestDownNodeLosesItsPrimaries(t *testing.T) {
 	for _, knows := range []bool{true, false} {
 		for seed := range uint64(6) {
 			w := withSpareReplicas(t, 3001+2*seed)
-			down := w.raft.latest().Table[0].Primary
+			down := w.raft.latest().Rows[0].Primary
 			w.raft.setState(down, partition.Down)
 			w.node(down).markedDown, w.node(down).receivesNoMaps = true, !knows
 			w.waitUntil(t, "taken over", func() bool { leads, _ := rolesOf(w, down); return leads == 0 })
-			for _, row := range w.raft.latest().Table {
+			for _, row := range w.raft.latest().Rows {
 				if row.IsShort() {
 					t.Errorf("seed %d: node %d is down, and has dropped the others: %+v", w.seed, down, row)
 				}
@@ -170,7 +170,7 @@ func TestDownNodeLosesItsPrimaries(t *testing.T) {
 			if leads, _ := rolesOf(w, down); leads > 0 {
 				t.Errorf("seed %d: node %d is down, and leads %d partitions", w.seed, down, leads)
 			}
-			another := w.node(w.raft.latest().Table[0].Primary).core
+			another := w.node(w.raft.latest().Rows[0].Primary).core
 			if got := another.DegradedNodes()[down]; got != health.SlowNetwork {
 				t.Errorf("seed %d: node %d is down, but its heartbeats arrive: status has %q", w.seed, down, got)
 			}
@@ -190,7 +190,7 @@ func TestDownNodeLosesItsPrimaries(t *testing.T) {
 func TestBlackholeBetweenTwoNodesIsAvoided(t *testing.T) {
 	for seed := range soak.Size[uint64](3, 10) {
 		w := withSpareReplicas(t, 5001+2*seed)
-		row := w.raft.latest().Table[0]
+		row := w.raft.latest().Rows[0]
 		a, b := row.Target[0], row.Target[1]
 		w.blackholed[[2]partition.NodeID{a, b}], w.blackholed[[2]partition.NodeID{b, a}] = true, true
 		w.runFor(t, 20*time.Second)
@@ -213,7 +213,7 @@ func TestBlackholeBetweenTwoNodesIsAvoided(t *testing.T) {
 func TestNodeStaysMarkedSlowWhileCutOffFromAllPeers(t *testing.T) {
 	for seed := range uint64(10) {
 		w := withSpareReplicas(t, 5001+2*seed)
-		bad := w.node(w.raft.latest().Table[0].Primary)
+		bad := w.node(w.raft.latest().Rows[0].Primary)
 		paths := func(set map[[2]partition.NodeID]bool) {
 			for _, n := range w.nodes {
 				set[[2]partition.NodeID{n.id, bad.id}], set[[2]partition.NodeID{bad.id, n.id}] = true, true
@@ -253,7 +253,7 @@ func TestBlackholedNodeDoesNotBlockWrites(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for seed := range soak.Size[uint64](3, 10) {
 				w := withSpareReplicas(t, 5001+2*seed)
-				bad := w.raft.latest().Table[0].Primary
+				bad := w.raft.latest().Rows[0].Primary
 				for _, n := range w.nodes {
 					if n.id != bad {
 						blackhole(w, bad, n.id)

@@ -9,10 +9,10 @@ import (
 	"pipelinedht/partition/latency"
 )
 
-// DegradedNodes returns the nodes, including this one, that are slow or otherwise unfit to be primary, or nil if there
+// UnfitNodes returns the nodes, including this one, that are slow or otherwise unfit to be primary, or nil if there
 // are none.
 func (n *Node) DegradedNodes() map[partition.NodeID]health.Reason {
-	return n.health.DegradedNodes(n.m, n.now)
+	return n.health.UnfitNodes(n.m, n.now)
 }
 
 // BadLinks returns the peers to which this node has a bad link, in ascending order.

@@ -24,7 +24,7 @@ func TestFollowerSendsNoStaleAckAfterAcknowledgingSnapshot(t *testing.T) {
 			n.Stored(old, start)
 		}
 
-		n.ReportDamage(0)
+		n.ReportCorruption(0)
 		head := &partition.TransferHead{Reset: true, Records: []partition.LogRecord{first.LogRecord}, Position: partition.Position{Last: first.ID}}
 		n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: head}, start)
 		if !storedBefore {

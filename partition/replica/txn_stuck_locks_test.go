@@ -16,7 +16,7 @@ func TestAbortedTransactionDoesNotBlockReadsWithTooFewReplicas(t *testing.T) {
 		s.start(stepOf(txn.Prepare, 1, partition.OpPut), partition.Record{})
 		s.commit()
 		_, _ = s.n.AwaitIntent(8, 0, []byte("k"))
-		s.n.m.Table[0].MinInSync = 2
+		s.n.m.Rows[0].MinInSync = 2
 		resolve := stepOf(txn.Resolve, 1, 0)
 		resolve.Commit = commit
 		if err := s.try(resolve, partition.Record{}); !errors.Is(err, partition.ErrUnavailable) {
@@ -81,7 +81,7 @@ func TestLockIsNotStuckWhileItsQueueAdvances(t *testing.T) {
 func TestStatusNamesOldestStuckLock(t *testing.T) {
 	s := newStepper(t)
 	reader := stepOf(txn.Prepare, 9, 0)
-	reader.Line.Op.Key = []byte("b")
+	reader.Operation.Op.Key = []byte("b")
 	s.start(reader, partition.Record{})
 	holder := stepOf(txn.Prepare, 1, partition.OpPut)
 	holder.Attempt.Home = 3
@@ -91,7 +91,7 @@ func TestStatusNamesOldestStuckLock(t *testing.T) {
 	}
 	s.n.Tick(start.Add(stuckAfter))
 	younger := stepOf(txn.Prepare, 2, partition.OpPut)
-	younger.Line.Op.Key = []byte("a")
+	younger.Operation.Op.Key = []byte("a")
 	s.start(younger, partition.Record{})
 	s.n.Tick(start.Add(2 * stuckAfter))
 	want := StuckLock{Key: "k", DecidedIn: 3, Age: 2 * stuckAfter, BlocksReads: true}

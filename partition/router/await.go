@@ -30,7 +30,7 @@ func (r *Router) Await(ctx context.Context, w *partition.Wait) error {
 		}
 
 		p := routes.PartitionOf(w.Key)
-		term := routes.Table[p].Term
+		term := routes.Rows[p].Term
 		if term != w.Term {
 			w.Place = 0
 			w.Term = term

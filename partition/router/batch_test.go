@@ -33,7 +33,7 @@ func TestBatchWriteStaysAmbiguousAfterLostResponse(t *testing.T) {
 				r.Batch(t.Context(), []*partition.Request{req})
 
 				wantOnly(t, req.Err, c.want)
-				if c.want == nil && (req.Err != nil || req.Outcome.Stamp != 9) {
+				if c.want == nil && (req.Err != nil || req.Outcome.Timestamp != 9) {
 					t.Errorf("got %+v, %v, want the outcome", req.Outcome, req.Err)
 				}
 				// req.Op is the operation as it was sent in the batch.

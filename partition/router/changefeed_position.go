@@ -10,18 +10,18 @@ import (
 // position is a changefeed's progress in the partitions of one poller. It is immutable, so changefeeds that keep up
 // share one position, and a response advances them all at once.
 type position struct {
-	parts  []partPosition  // in the order of poller.partitions
-	closed partition.Stamp // minimum of the parts' closed timestamps
+	parts  []partPosition      // in the order of poller.partitions
+	closed partition.Timestamp // minimum of the parts' closed timestamps
 }
 
 // partPosition is a changefeed's progress in one partition.
 type partPosition struct {
 	cursor rpc.Cursor
-	closed partition.Stamp // all changes up to this timestamp were fetched; 0 until the log is first read to its end
+	closed partition.Timestamp // all changes up to this timestamp were fetched; 0 until the log is first read to its end
 }
 
 func newPosition(parts []partPosition) *position {
-	closed := ^partition.Stamp(0)
+	closed := ^partition.Timestamp(0)
 	for i := range parts {
 		closed = min(closed, parts[i].closed)
 	}

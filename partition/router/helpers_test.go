@@ -80,13 +80,13 @@ func (r reply) play(ctx context.Context) ([]byte, error) {
 }
 
 // mapWithPrimary returns a map with the nodes 1 to 3 and a single partition.
-func mapWithPrimary(version partition.Version, primary partition.NodeID) *partition.Map {
+func mapWithPrimary(version partition.RingVersion, primary partition.NodeID) *partition.Map {
 	m := &partition.Map{Version: version, Settings: partition.Settings{Partitions: 1, Replicas: 1}}
 	for id := partition.NodeID(1); id <= 3; id++ {
 		m.Peers = append(m.Peers, partition.Peer{ID: id, Name: fmt.Sprintf("peer%d", uint64(id)), Incarnation: 1, UpAt: 1})
 	}
 	only := []partition.NodeID{primary}
-	m.Table = []partition.Row{{
+	m.Rows = []partition.Row{{
 		Epoch: partition.Epoch(version), Term: partition.Term(version), Primary: primary, InSync: only, Target: only, MinInSync: 1,
 	}}
 	return m
@@ -124,7 +124,7 @@ var (
 	oldID       = replyWith(&rpc.Write{Outcome: partition.Outcome{Commit: 300}}, partition.ErrOldID)
 	garbage     = reply{body: []byte{200}}
 	hang        = reply{hang: true}
-	done        = replyWith(&rpc.Write{Outcome: partition.Outcome{Stamp: 9, Commit: 400}}, nil)
+	done        = replyWith(&rpc.Write{Outcome: partition.Outcome{Timestamp: 9, Commit: 400}}, nil)
 )
 
 // replyWith returns the response in req, or err, as a primary would send it.

@@ -28,8 +28,8 @@ type knownCommit struct {
 
 // commitReport is a commit sequence that a primary has reported.
 type commitReport struct {
-	resetAt partition.Version // ring version at which the log was last reset or rolled back (Row.LostAt)
-	term    partition.Term    // the reporting primary's term; 0 if it is not known
+	resetAt partition.RingVersion // ring version at which the log was last reset or rolled back (Row.LostAt)
+	term    partition.Term        // the reporting primary's term; 0 if it is not known
 	seq     partition.Seq
 }
 
@@ -39,7 +39,7 @@ func reportBy(row *partition.Row, seq partition.Seq) commitReport {
 }
 
 // get returns the newest report since the partition's log was reset at ring version resetAt, or the zero report.
-func (k *knownCommit) get(resetAt partition.Version) commitReport {
+func (k *knownCommit) get(resetAt partition.RingVersion) commitReport {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.newest.resetAt != resetAt {
@@ -68,7 +68,7 @@ func (k *knownCommit) replace(r commitReport) {
 
 // commitInTerm returns the newest commit that the partition's current primary has reported. Its Seq is 0 if there is none.
 func (routes *Routes) commitInTerm(p partition.ID) txn.KnownCommit {
-	row := &routes.Table[p]
+	row := &routes.Rows[p]
 	primary, _ := routes.Peer(row.Primary) // a restart begins a new term, so a term has one incarnation
 	known := txn.KnownCommit{Term: row.Term, Incarnation: primary.Incarnation}
 	if report := routes.commits[p].get(row.LostAt()); report.term == row.Term {
@@ -79,19 +79,19 @@ func (routes *Routes) commitInTerm(p partition.ID) txn.KnownCommit {
 
 // learnFromRead records the commit sequence in the response to an optimistic read. Without this, a node that has missed
 // a broadcast would need two rounds until the partition's next write.
-func (routes *Routes) learnFromRead(l *txn.Look) {
+func (routes *Routes) learnFromRead(l *txn.OptimisticRead) {
 	if l.Commit == l.Known {
 		return
 	}
 	p := routes.PartitionOf(l.Key)
 	if l.Commit.HasSamePrimary(routes.commitInTerm(p)) {
-		routes.commits[p].learn(reportBy(&routes.Table[p], l.Commit.Seq))
+		routes.commits[p].learn(reportBy(&routes.Rows[p], l.Commit.Seq))
 	}
 }
 
 // learnFrom records the commit sequence in the response to a write. A primary responds only in the write's own term.
 func (routes *Routes) learnFrom(p partition.ID, out *partition.Outcome, err error) {
-	report := reportBy(&routes.Table[p], out.Commit)
+	report := reportBy(&routes.Rows[p], out.Commit)
 	switch {
 	case err == nil:
 		routes.commits[p].learn(report)
@@ -102,15 +102,15 @@ func (routes *Routes) learnFrom(p partition.ID, out *partition.Outcome, err erro
 
 // LearnCommit records the commit sequence that a primary has broadcast for a partition. ringVersion is that of the
 // primary's map. The report is ignored if the partition has been reset since.
-func (r *Router) LearnCommit(from partition.NodeID, p partition.ID, ringVersion partition.Version, seq partition.Seq) {
+func (r *Router) LearnCommit(from partition.NodeID, p partition.ID, ringVersion partition.RingVersion, seq partition.Seq) {
 	routes := r.routes.Load()
-	if int(p) >= len(routes.commits) || ringVersion < routes.Table[p].LostAt() {
+	if int(p) >= len(routes.commits) || ringVersion < routes.Rows[p].LostAt() {
 		return
 	}
 
 	// A term is numbered with the ring version at which it began, and lasts at least until this node's version.
-	row := &routes.Table[p]
-	isInTerm := from == row.Primary && partition.Version(row.Term) <= ringVersion && ringVersion <= routes.Version
+	row := &routes.Rows[p]
+	isInTerm := from == row.Primary && partition.RingVersion(row.Term) <= ringVersion && ringVersion <= routes.Version
 	report := reportBy(row, seq)
 	if !isInTerm {
 		report.term = 0

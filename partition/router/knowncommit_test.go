@@ -11,8 +11,8 @@ import (
 
 func TestRouterIgnoresCommitPositionsFromBeforePartitionReset(t *testing.T) {
 	r := New(t.Context(), Config{})
-	r.Adopt(&partition.Map{Version: 1, Table: make([]partition.Row, 2)}, true)
-	learn := func(by partition.Version, seqs ...partition.Seq) {
+	r.Adopt(&partition.Map{Version: 1, Rows: make([]partition.Row, 2)}, true)
+	learn := func(by partition.RingVersion, seqs ...partition.Seq) {
 		for p, seq := range seqs {
 			r.LearnCommit(2, partition.ID(p), by, seq)
 		}
@@ -26,7 +26,7 @@ func TestRouterIgnoresCommitPositionsFromBeforePartitionReset(t *testing.T) {
 	}
 	w.ambiguous = true
 
-	r.Adopt(&partition.Map{Version: 7, Table: []partition.Row{{ResetAt: 7}, {}}}, true)
+	r.Adopt(&partition.Map{Version: 7, Rows: []partition.Row{{ResetAt: 7}, {}}}, true)
 	learn(6, 600, 410) // from a node that has not seen the reset of partition 0 yet
 	now := r.routes.Load()
 	first, second := &now.commits[0], &now.commits[1]
@@ -98,7 +98,7 @@ func TestWriteRewindsToCommitSequenceOfRejection(t *testing.T) {
 func TestOptimisticReadUsesOnlyCommitsOfCurrentPrimary(t *testing.T) {
 	for name, c := range map[string]struct {
 		from    partition.NodeID
-		version partition.Version
+		version partition.RingVersion
 		want    partition.Seq
 	}{
 		"from the start of the term": {2, 5, 300},
@@ -118,7 +118,7 @@ func TestOptimisticReadUsesOnlyCommitsOfCurrentPrimary(t *testing.T) {
 		}
 
 		r.Adopt(mapWithPrimary(9, 2), true)
-		r.Routes().learnFromRead(&txn.Look{Commit: txn.KnownCommit{Term: 5, Incarnation: 1, Seq: 400}})
+		r.Routes().learnFromRead(&txn.OptimisticRead{Commit: txn.KnownCommit{Term: 5, Incarnation: 1, Seq: 400}})
 		if got := r.Routes().commitInTerm(0).Seq; got != 0 {
 			t.Errorf("%s: the next term starts with the known commit %d, want 0", name, got)
 		}

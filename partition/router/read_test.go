@@ -9,7 +9,7 @@ import (
 )
 
 func TestReadRetriesUntilSuccess(t *testing.T) {
-	found := replyWith(&rpc.Read{Result: partition.Result{Found: true, Record: partition.Record{Stamp: 5, Value: []byte("v")}}}, nil)
+	found := replyWith(&rpc.Read{Result: partition.Result{Found: true, Record: partition.Record{Timestamp: 5, Value: []byte("v")}}}, nil)
 	for _, c := range []struct {
 		name     string
 		maxBytes int

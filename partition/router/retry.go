@@ -58,7 +58,7 @@ func (rt *retrier) routes() (*Routes, error) {
 // true, it waits for the backoff or a new map, whichever comes first.
 func (rt *retrier) shouldRetry(routes *Routes, p partition.ID, err error) bool {
 	rt.lastErr = err
-	if errors.Is(err, partition.ErrDamaged) {
+	if errors.Is(err, partition.ErrOnlyReplicaCorrupt) {
 		return false
 	}
 	if errors.Is(err, partition.ErrOldID) && !rt.hadOldID {

@@ -22,7 +22,7 @@ func (r *Router) traceCall(ctx context.Context, routes *Routes, p partition.ID, 
 	}
 
 	cause := latency.Cause{What: "a response of the primary", Primary: routes.primaryName(p), Stage: latency.InCall}
-	if routes.Table[p].Primary == r.cfg.Self {
+	if routes.Rows[p].Primary == r.cfg.Self {
 		cause.What = "the CPU or disk reads of the primary"
 	}
 	latency.Record(ctx, cause, start)

@@ -11,7 +11,7 @@ import (
 
 // The status shows retry causes even to tokens that have no permission to read keys.
 func TestRetryCauseDoesNotRevealKey(t *testing.T) {
-	routes := &Routes{Map: &partition.Map{Table: make([]partition.Row, 1)}}
+	routes := &Routes{Map: &partition.Map{Rows: make([]partition.Row, 1)}}
 	for reason, want := range map[error]string{
 		errors.New(`cannot read "secret" now`):                    "a retry: cannot read ",
 		fmt.Errorf(`the key "secret" is %w`, partition.ErrLocked): latency.Lock,

@@ -43,7 +43,7 @@ func TestWriteRetriesApplyAtMostOnce(t *testing.T) {
 				start := time.Now()
 				out, info, err := r.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")})
 
-				if c.want == nil && (err != nil || out.Stamp != 9 || info.ServedBy != "peer2") {
+				if c.want == nil && (err != nil || out.Timestamp != 9 || info.ServedBy != "peer2") {
 					t.Errorf("got %+v, %+v, %v; want the outcome", out, info, err)
 				}
 				if c.want != nil {

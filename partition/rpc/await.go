@@ -20,7 +20,7 @@ func (q *Await) request(c *wire.Coder) {
 	}
 	c.Flags(&q.Absent, &q.Writes)
 	wire.Number(c, &q.Place)
-	codeStamps(c, &q.Not)
+	codeTimestamps(c, &q.Not)
 	c.Rest(&q.Key)
 }
 

@@ -20,7 +20,7 @@ func FuzzDecodeRequest(f *testing.F) {
 	for _, s := range txnSamples {
 		f.Add(join(EncodeRequest(s.new())))
 	}
-	f.Add(join(EncodeRequest(&Write{Op: partition.Op{Kind: partition.OpPut, Attempt: 1, Term: 7, Key: []byte("k"), KeepEnd: true}})))
+	f.Add(join(EncodeRequest(&Write{Op: partition.Op{Kind: partition.OpPut, Attempt: 1, Term: 7, Key: []byte("k"), KeepExpiry: true}})))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		q, err := DecodeRequest(body)
 		if err != nil {
@@ -57,7 +57,7 @@ func TestEstimatedBufferSizeIsEnoughToEncodeLargeMessages(t *testing.T) {
 	var ops []*partition.Request
 	for i := range 1000 {
 		key, value := fmt.Append(nil, "key", i), make([]byte, 100)
-		items = append(items, partition.Listed{Key: key, Record: partition.Record{Stamp: 1797526574215038, Value: value}})
+		items = append(items, partition.Listed{Key: key, Record: partition.Record{Timestamp: 1797526574215038, Value: value}})
 		ops = append(ops, &partition.Request{Op: partition.Op{Kind: partition.OpPut, Attempt: 1, Term: 7, Key: key, Value: value}})
 	}
 	for _, c := range []struct {

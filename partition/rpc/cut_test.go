@@ -30,7 +30,7 @@ func TestUnknownCutStepIsRefused(t *testing.T) {
 }
 
 func TestCutResponsesKeepEveryField(t *testing.T) {
-	item := partition.Listed{Key: []byte("key"), TTL: 1, Record: partition.Record{Stamp: 5, Value: []byte("v")}}
+	item := partition.Listed{Key: []byte("key"), TTL: 1, Record: partition.Record{Timestamp: 5, Value: []byte("v")}}
 	page := SnapshotPage{View: 7, NeededBytes: 9, After: item.Key, Items: []partition.Listed{item}}
 	checkResponseRoundTrip(t, new(CutStep), new(CutStep))
 	checkResponseRoundTrip(t, new(CutPage), &CutPage{SnapshotPage: page, Lost: []byte("is gone")})

@@ -15,7 +15,7 @@ func TestDigestKeepsItsWireFormat(t *testing.T) {
 		Partition: 7, Range: KeyRange{From: []byte("a")}, At: partition.EntryID{Term: 3, Seq: 4}, Horizon: 5, ByKey: true,
 	}
 	response := &Digest{
-		Range: KeyRange{To: []byte("z")}, Changed: [][]byte{[]byte("b")}, Sum: 9, Records: []Hashed{{Key: []byte("c"), Stamp: 8, Hash: 9}},
+		Range: KeyRange{To: []byte("z")}, Changed: [][]byte{[]byte("b")}, Sum: 9, Records: []Hashed{{Key: []byte("c"), Timestamp: 8, Hash: 9}},
 	}
 
 	if got, want := string(join(EncodeRequest(request))), "h\x07\x02\x01a\x00\x03\x04\x05"; got != want {

@@ -48,14 +48,14 @@ func TestErrorKeepsKindAndText(t *testing.T) {
 // Releases of level 13 send and match these texts.
 func TestDamageAndLocksAreRecognizedAcrossNodes(t *testing.T) {
 	for text, want := range map[string]error{
-		`the only replica in sync is damaged: partition 3`:                  partition.ErrDamaged,
+		`the only replica in sync is damaged: partition 3`:                  partition.ErrOnlyReplicaCorrupt,
 		`"k" is still locked by a transaction whose outcome depends on ...`: partition.ErrLocked,
 		`a key of the page is locked by a transaction`:                      partition.ErrLocked,
 		`cannot read "locked by a transaction" now`:                         nil,
 	} {
 		sent := fmt.Errorf("%w: %s", partition.ErrUnavailable, text)
 		err := DecodeResponse(new(Write), join(EncodeResponse(new(Write), sent)))
-		for _, cause := range []error{partition.ErrDamaged, partition.ErrLocked} {
+		for _, cause := range []error{partition.ErrOnlyReplicaCorrupt, partition.ErrLocked} {
 			if got := errors.Is(err, cause); got != (cause == want) {
 				t.Errorf("%q is %q: got %t", text, cause, got)
 			}

@@ -21,7 +21,7 @@ func TestWriteRequestKeepsEveryOpField(t *testing.T) {
 	want := &Write{Op: golden.Filled[partition.Op]()}
 	// No valid operation has all fields, so they are spread over two.
 	add, put := want.Op, want.Op
-	add.Kind, add.KeepEnd, add.Value = partition.OpAdd, false, []byte{}
+	add.Kind, add.KeepExpiry, add.Value = partition.OpAdd, false, []byte{}
 	put.Kind, put.TTL, put.Add = partition.OpPut, 0, partition.Add{}
 	for _, want.Op = range []partition.Op{add, put} {
 		got, err := DecodeRequest(concatParts(EncodeRequest(want)))

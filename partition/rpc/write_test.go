@@ -12,7 +12,7 @@ func TestWriteAddRoundTrip(t *testing.T) {
 	limit := int64(-3)
 	for _, add := range []partition.Add{{}, {By: 1 << 62, Max: &limit}, {By: -1 << 63, Min: &limit}, {By: 1, Max: new(int64), Min: &limit}} {
 		op := partition.Op{Kind: partition.OpAdd, Attempt: 1, Term: 7, Key: []byte("hits"), Value: []byte{}, Add: add}
-		sent := partition.Outcome{Failed: true, NoNumber: add.By == 0, Sum: add.By, Stamp: 7}
+		sent := partition.Outcome{Failed: true, NoNumber: add.By == 0, Sum: add.By, Timestamp: 7}
 		q, err := DecodeRequest(join(EncodeRequest(&Write{Op: op})))
 		if err != nil || !reflect.DeepEqual(q, &Write{Op: op}) {
 			t.Errorf("%+v arrives as %+v, %v", op, q, err)

@@ -124,16 +124,16 @@ var transferSteps = []struct {
 		b.BeginTransfer(slot, &partition.TransferHead{
 			After:   entryID(2, 2),
 			Records: []partition.LogRecord{logRecord(4, 3, "d"), logRecord(4, 4, "b")},
-			Position: partition.Position{Last: entryID(4, 4), LogStart: 2, Stamp: 2000, Commit: 3,
+			Position: partition.Position{Last: entryID(4, 4), LogStart: 2, Timestamp: 2000, Commit: 3,
 				Terms: []partition.TermStart{{Term: 2, First: 1}, {Term: 4, First: 3}}},
 		})
 		b.SetMissing(slot, &partition.Missing{After: 2, Keys: [][]byte{[]byte("c")}})
 	}, "log 1 to 4/4 terms [{2 1} {4 3}] stamp 2000 commit 3 missing everything=false after=2 keys=[\"c\"]",
 		"\"a\"@1001 = \"1\"\n\"b\"@1002 = \"2\"\n\"c\"@1003 = \"3\"\n2/1 \"a\"\n2/2 \"b\"\n4/3 \"d\"\n4/4 \"b\"\n"},
 	{"the values arrive", false, func(b *storage.Batch, slot storage.Slot) {
-		b.Put(slot, partition.KeyState{Key: []byte("b"), Found: true, Record: partition.Record{Stamp: 1004, Tombstone: true}})
+		b.Put(slot, partition.KeyState{Key: []byte("b"), Found: true, Record: partition.Record{Timestamp: 1004, Tombstone: true}})
 		b.Put(slot, partition.KeyState{Key: []byte("c")})
-		b.Put(slot, partition.KeyState{Key: []byte("d"), Found: true, Record: partition.Record{Stamp: 1003, Value: []byte("4")}})
+		b.Put(slot, partition.KeyState{Key: []byte("d"), Found: true, Record: partition.Record{Timestamp: 1003, Value: []byte("4")}})
 		b.SetMissing(slot, nil)
 	}, "log 1 to 4/4 terms [{2 1} {4 3}] stamp 2000 commit 3",
 		"\"a\"@1001 = \"1\"\n\"b\"@1004 deleted\n\"d\"@1003 = \"4\"\n2/1 \"a\"\n2/2 \"b\"\n4/3 \"d\"\n4/4 \"b\"\n"},
@@ -141,20 +141,20 @@ var transferSteps = []struct {
 		b.BeginTransfer(slot, &partition.TransferHead{
 			Reset: true, After: entryID(6, 50),
 			Records: []partition.LogRecord{logRecord(6, 51, "x"), logRecord(8, 52, "y")},
-			Position: partition.Position{Last: entryID(8, 52), LogStart: 51, Stamp: 1500, Commit: 51,
+			Position: partition.Position{Last: entryID(8, 52), LogStart: 51, Timestamp: 1500, Commit: 51,
 				Terms: []partition.TermStart{{Term: 6, First: 40}, {Term: 8, First: 52}}},
 		})
-		b.Put(slot, partition.KeyState{Key: []byte("x"), Found: true, Record: partition.Record{Stamp: 1051, Value: []byte("5")}})
+		b.Put(slot, partition.KeyState{Key: []byte("x"), Found: true, Record: partition.Record{Timestamp: 1051, Value: []byte("5")}})
 		b.SetMissing(slot, &partition.Missing{Everything: true})
 	}, "log 51 to 8/52 terms [{6 50} {8 52}] stamp 1500 commit 51 missing everything=true after=0 keys=[]",
 		"\"x\"@1051 = \"5\"\n6/51 \"x\"\n8/52 \"y\"\n"},
 	{"it is interrupted and another begins, whose log is empty", true, func(b *storage.Batch, slot storage.Slot) {
 		b.BeginTransfer(slot, &partition.TransferHead{
 			Reset: true, After: entryID(8, 60),
-			Position: partition.Position{Last: entryID(8, 60), LogStart: 61, Stamp: 1600, Commit: 60,
+			Position: partition.Position{Last: entryID(8, 60), LogStart: 61, Timestamp: 1600, Commit: 60,
 				Terms: []partition.TermStart{{Term: 8, First: 52}}},
 		})
-		b.Put(slot, partition.KeyState{Key: []byte("z"), Found: true, Record: partition.Record{Stamp: 1060}})
+		b.Put(slot, partition.KeyState{Key: []byte("z"), Found: true, Record: partition.Record{Timestamp: 1060}})
 	}, "log 61 to 8/60 terms [{8 60}] stamp 1600 commit 60", "\"z\"@1060 = \"\"\n"},
 	{"an append after the transfer", false, func(b *storage.Batch, slot storage.Slot) { b.Append(slot, put(9, 61, "a", "6"), 60) },
 		"log 61 to 9/61 terms [{8 60} {9 61}] stamp 1600 commit 60", "\"a\"@1061 = \"6\"\n\"z\"@1060 = \"\"\n9/61 \"a\"\n"},
@@ -190,7 +190,7 @@ func TestEachTransferStepUpdatesReplicaDataAndLogPosition(t *testing.T) {
 
 func TestBatchRejectsChangesThatWouldCorruptReplica(t *testing.T) {
 	empty := &partition.TransferHead{Reset: true, Position: partition.PositionAfter(partition.EntryID{})}
-	withoutValue := partition.KeyState{Key: []byte("k"), Found: true, Record: partition.Record{Stamp: 2000, LeftOut: 5}}
+	withoutValue := partition.KeyState{Key: []byte("k"), Found: true, Record: partition.Record{Timestamp: 2000, LeftOut: 5}}
 
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)

@@ -48,7 +48,7 @@ func (w *bench) append(batch *storage.Batch) {
 	binary.BigEndian.PutUint64(w.key[:], w.next*0x9e3779b97f4a7c15) // scatter the keys
 	binary.BigEndian.PutUint64(w.key[8:], w.next)
 	w.entry.ID = partition.EntryID{Term: 1, Seq: w.last[i]}
-	w.entry.Stamp, w.entry.Key = partition.Stamp(w.next), w.key[:]
+	w.entry.Timestamp, w.entry.Key = partition.Timestamp(w.next), w.key[:]
 	batch.Append(w.slots[i], &w.entry, w.last[i]-1)
 	if w.last[i]%(benchLog/2) == 0 && w.last[i] > benchLog {
 		if w.keepsJournals {

@@ -86,7 +86,7 @@ func TestMoveReplicasToNextGeneration(t *testing.T) {
 	slots := fillGeneration(t, s)
 	commit(t, s, func(b *storage.Batch) { b.Append(slots[0], remove(12, 6, "0-1", true), 5) })
 
-	origin := partition.Origin{Cluster: 0xabc, Stamp: 1006}
+	origin := partition.Origin{Cluster: 0xabc, Timestamp: 1006}
 	err := s.MoveReplicas(1, 2, map[partition.ID]partition.Origin{0: origin, 2: {}, 3: origin},
 		map[string][]byte{"generation": {2}})
 	if err != nil {

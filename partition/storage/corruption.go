@@ -20,7 +20,7 @@ import (
 //	4. Repair excises the slots from all sstables.                                           excise.go
 //	5. Reclaim rewrites the rest of the sstable, after which Pebble deletes the file.        reclaim_pinned.go
 //
-// Corruption in the node's own slot or in the manifest cannot be repaired. Store.Damage reports it until the file is
+// Corruption in the node's own slot or in the manifest cannot be repaired. Store.Corruption reports it until the file is
 // obsolete or a scrub finds the file intact.
 
 // asCorruption reports whether a Pebble error means that a file is corrupt. cause names the file, if it is known.
@@ -156,8 +156,8 @@ const maxBlockedDebt = 0.75
 
 var errBlocked = corruptStoreError("a corrupt SSTable cannot be compacted, so there is no room for more writes")
 
-// Damage describes the corruption in a store's files.
-type Damage struct {
+// Corruption describes the corruption in a store's files.
+type Corruption struct {
 	Files uint64 // number of files found corrupt since Open
 	// Err is set if Repair cannot remove the corruption, or cannot do so before writes stall. It wraps ErrCorrupt and
 	// includes advice for the operator. Intact data remains readable.
@@ -166,10 +166,10 @@ type Damage struct {
 	BlocksWrites bool
 }
 
-// Damage reports the known corruption. The call is cheap if there is none.
-func (s *Store) Damage() Damage {
+// Corruption reports the known corruption. The call is cheap if there is none.
+func (s *Store) Corruption() Corruption {
 	k := &s.failure.damage
-	d := Damage{Files: k.files.Load(), BlocksWrites: k.blocksL0.Load() && s.CompactionDebt() >= maxBlockedDebt}
+	d := Corruption{Files: k.files.Load(), BlocksWrites: k.blocksL0.Load() && s.CompactionDebt() >= maxBlockedDebt}
 	if d.BlocksWrites {
 		d.Err = errBlocked
 	} else if m := k.manifest.Load(); m != nil && s.failure.isCurrentManifest(m.name) {

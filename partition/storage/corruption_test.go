@@ -107,14 +107,14 @@ func TestCorruptLargeValueInMemoryFailsOnlyReadsOfTheValue(t *testing.T) {
 	}
 
 	rec, closer, err := read(1 << 20)
-	if err != nil || string(rec.Value) != string(entry.Value) || rec.Stamp != entry.Stamp || rec.Expires != 7 {
-		t.Fatalf("got %d bytes of version %d that expire at %d, %v", len(rec.Value), rec.Stamp, rec.Expires, err)
+	if err != nil || string(rec.Value) != string(entry.Value) || rec.Timestamp != entry.Timestamp || rec.Expires != 7 {
+		t.Fatalf("got %d bytes of version %d that expire at %d, %v", len(rec.Value), rec.Timestamp, rec.Expires, err)
 	}
 
 	rec.Value[1<<19] ^= 1 // the value aliases the store's memory
 	closer.Close()
 
-	if rec, closer, err := read(1<<20 - 1); err != nil || rec.LeftOut != 1<<20 || rec.Value != nil || rec.Stamp != entry.Stamp {
+	if rec, closer, err := read(1<<20 - 1); err != nil || rec.LeftOut != 1<<20 || rec.Value != nil || rec.Timestamp != entry.Timestamp {
 		t.Errorf("without the value: got %+v, %v", rec, err)
 	} else {
 		closer.Close()

@@ -75,7 +75,7 @@
 //
 //	generation | slot | dropped replicas whose entries may remain | the build's slot | key
 //
-// Base record: the ID of the entry before the first one in the log (zeros if there is none), then the Stamp and
+// Base record: the ID of the entry before the first one in the log (zeros if there is none), then the Timestamp and
 // Commit of the replica's position. If the log has a compacted part (compacted_log.go), its size and terms follow:
 //
 //	sequence | term | timestamp | commit | [entries | bytes | number of terms | for each: term, first sequence]

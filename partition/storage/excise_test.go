@@ -134,7 +134,7 @@ func checkRepair(t *testing.T, fs *vfs.MemFS, table string) {
 	s := open(t, fs)
 	must(t, s.Scrub(unpaced))
 	damaged := repair(t, s)
-	if d := s.Damage(); len(damaged) != 1 || d.Files != 1 || d.Err != nil {
+	if d := s.Corruption(); len(damaged) != 1 || d.Files != 1 || d.Err != nil {
 		t.Fatalf("got the slots %v, and %+v", damaged, d)
 	}
 
@@ -144,7 +144,7 @@ func checkRepair(t *testing.T, fs *vfs.MemFS, table string) {
 		}
 		dropSlot(t, s, slot)
 	}
-	if s.Index().IsDamaged {
+	if s.Index().IsCorrupt {
 		must(t, s.DropIndex(t.Context()))
 	}
 
@@ -221,7 +221,7 @@ func TestCorruptionThatBlocksCompactionIsReportedBeforeWritesStall(t *testing.T)
 		fs := sixReplicas(t, 1)
 		flipBitIn(t, fs, valueIn(3, 6))
 		s := open(t, fs)
-		for round := 1; !s.Damage().BlocksWrites; round++ {
+		for round := 1; !s.Corruption().BlocksWrites; round++ {
 			if s.CompactionDebt() > 0.9 || round > 50 {
 				t.Fatalf("no warning after %d flushes", round)
 			}
@@ -238,7 +238,7 @@ func TestCorruptionThatBlocksCompactionIsReportedBeforeWritesStall(t *testing.T)
 		dropSlot(t, s, 3)
 		repair(t, s)
 		time.Sleep(2 * time.Second)
-		if d := s.Damage(); d.Err != nil || s.CompactionDebt() > 0.5 {
+		if d := s.Corruption(); d.Err != nil || s.CompactionDebt() > 0.5 {
 			t.Errorf("after the repair: %+v, and a debt of %.2f", d, s.CompactionDebt())
 		}
 	})
@@ -254,7 +254,7 @@ func TestCorruptNodeMetadataIsNotRepairable(t *testing.T) {
 	must(t, s.Scrub(unpaced))
 	repair(t, s)
 
-	expectStoreCorrupt(t, s.Damage().Err)
+	expectStoreCorrupt(t, s.Corruption().Err)
 	if _, found, err := s.Meta("a"); !found {
 		t.Errorf("an intact record is gone: %v", err)
 	}

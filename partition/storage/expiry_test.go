@@ -17,7 +17,7 @@ func TestExpiryIndexHasOnlyTheCurrentExpiry(t *testing.T) {
 		var previous partition.Time
 		for i, expires := range []partition.Time{100, 100, 200} {
 			e := put(1, partition.Seq(i+1), "session", "v")
-			e.Ended = previous
+			e.PreviousExpiry = previous
 			e.Expires = expires
 			commit(t, s, func(b *storage.Batch) { b.Append(slot, e, 0) })
 
@@ -30,10 +30,10 @@ func TestExpiryIndexHasOnlyTheCurrentExpiry(t *testing.T) {
 	})
 }
 
-// A plain put does not know which expiry it replaces, so its Entry.Ended is 0. Neither do the writes of a transfer.
+// A plain put does not know which expiry it replaces, so its Entry.PreviousExpiry is 0. Neither do the writes of a transfer.
 func TestInMemoryStoreRemovesExpiryEntryOfReplacedValue(t *testing.T) {
 	state := func(value string, expires partition.Time) partition.KeyState {
-		record := partition.Record{Stamp: 1, Value: []byte(value), Expires: expires}
+		record := partition.Record{Timestamp: 1, Value: []byte(value), Expires: expires}
 		return partition.KeyState{Key: []byte("session"), Found: true, Record: record}
 	}
 	large := strings.Repeat("x", storage.SegmentBytes+1)

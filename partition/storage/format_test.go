@@ -16,11 +16,11 @@ func TestLogRecordRoundTrip(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 0)
 	want := []partition.LogRecord{
-		{ID: partition.EntryID{Term: 1, Seq: 1}, Kind: partition.EntryPut, Stamp: 10, Key: []byte("a")},
-		{ID: partition.EntryID{Term: 1, Seq: 2}, Kind: partition.EntryDelete, Existed: true, Stamp: 11, Key: []byte("a"),
+		{ID: partition.EntryID{Term: 1, Seq: 1}, Kind: partition.EntryPut, Timestamp: 10, Key: []byte("a")},
+		{ID: partition.EntryID{Term: 1, Seq: 2}, Kind: partition.EntryDelete, Existed: true, Timestamp: 11, Key: []byte("a"),
 			Op: partition.OpID{Node: 1 << 63, Incarnation: 2, Counter: math.MaxUint64}},
-		{ID: partition.EntryID{Term: 9, Seq: 3}, Kind: partition.EntryTombstone, Import: true, Stamp: 3, Key: []byte{0, 1}},
-		{ID: partition.EntryID{Term: 9, Seq: 4}, Kind: partition.EntryPut, Sum: -1 << 63, Stamp: 12, Key: []byte("a")},
+		{ID: partition.EntryID{Term: 9, Seq: 3}, Kind: partition.EntryTombstone, KeepsTimestamp: true, Timestamp: 3, Key: []byte{0, 1}},
+		{ID: partition.EntryID{Term: 9, Seq: 4}, Kind: partition.EntryPut, Sum: -1 << 63, Timestamp: 12, Key: []byte("a")},
 	}
 
 	commit(t, s, func(b *storage.Batch) {
@@ -33,7 +33,7 @@ func TestLogRecordRoundTrip(t *testing.T) {
 		i := after
 		err := s.Log(slot, partition.Seq(after), func(r partition.LogRecord) bool {
 			if i >= len(want) || !bytes.Equal(r.Key, want[i].Key) || r.ID != want[i].ID || r.Kind != want[i].Kind ||
-				r.Import != want[i].Import || r.Existed != want[i].Existed || r.Op != want[i].Op || r.Sum != want[i].Sum || r.Stamp != want[i].Stamp {
+				r.KeepsTimestamp != want[i].KeepsTimestamp || r.Existed != want[i].Existed || r.Op != want[i].Op || r.Sum != want[i].Sum || r.Timestamp != want[i].Timestamp {
 				t.Errorf("after %d: record %+v", after, r)
 			}
 			i++
@@ -55,7 +55,7 @@ func TestLayoutOnDisk(t *testing.T) {
 	slot := create(t, s, 8, 0x0102)
 	commit(t, s, func(b *storage.Batch) {
 		e := put(5, 1, "k", "value")
-		e.Stamp, e.Import, e.Existed = 0x1122334455667788, true, true
+		e.Timestamp, e.KeepsTimestamp, e.Existed = 0x1122334455667788, true, true
 		e.Op = partition.OpID{Node: 0xa1a2a3a4a5a6a7a8, Incarnation: 0xb1b2, Counter: 0xc1c2c3}
 		b.Append(slot, put(5, 1, "gone", "x"), 0)
 		e.ID.Seq = 2

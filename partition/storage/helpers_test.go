@@ -108,10 +108,10 @@ func commit(t testing.TB, s *storage.Store, fill func(b *storage.Batch)) {
 func put(term partition.Term, seq partition.Seq, key, value string) *partition.Entry {
 	return &partition.Entry{
 		LogRecord: partition.LogRecord{
-			ID:    partition.EntryID{Term: term, Seq: seq},
-			Kind:  partition.EntryPut,
-			Stamp: partition.Stamp(1000 + seq),
-			Key:   []byte(key),
+			ID:        partition.EntryID{Term: term, Seq: seq},
+			Kind:      partition.EntryPut,
+			Timestamp: partition.Timestamp(1000 + seq),
+			Key:       []byte(key),
 		},
 		Value: []byte(value),
 	}
@@ -149,7 +149,7 @@ func fullValue(t rapid.TB, s replicaReader, slot storage.Slot, key []byte, r par
 	}
 	rec, found, closer, err = s.Get(slot, key, r.LeftOut)
 	defer closer.Close()
-	if err != nil || !found || len(rec.Value) != r.LeftOut || rec.Stamp != r.Stamp {
+	if err != nil || !found || len(rec.Value) != r.LeftOut || rec.Timestamp != r.Timestamp {
 		t.Fatalf("a value of %d bytes, which was left out: got %+v, %t, %v", r.LeftOut, rec, found, err)
 	}
 	return bytes.Clone(rec.Value)
@@ -160,7 +160,7 @@ func dumpReplica(t testing.TB, s replicaReader, slot storage.Slot) string {
 	t.Helper()
 	var out strings.Builder
 	err := s.Keys(slot, nil, func(key []byte, r partition.Record) bool {
-		fmt.Fprintf(&out, "%q@%d", key, r.Stamp)
+		fmt.Fprintf(&out, "%q@%d", key, r.Timestamp)
 		if r.Tombstone {
 			fmt.Fprintln(&out, " deleted")
 		} else {
@@ -212,7 +212,7 @@ func describe(p partition.Position) string {
 	if len(terms) > 0 {
 		terms[0].First = max(terms[0].First, p.LogStart-1)
 	}
-	s := fmt.Sprintf("log %d to %s terms %v stamp %d commit %d", p.LogStart, p.Last, terms, p.Stamp, p.Commit)
+	s := fmt.Sprintf("log %d to %s terms %v stamp %d commit %d", p.LogStart, p.Last, terms, p.Timestamp, p.Commit)
 	if m := p.Missing; m != nil {
 		s += fmt.Sprintf(" missing everything=%t after=%d keys=%q", m.Everything, m.After, m.Keys)
 	}

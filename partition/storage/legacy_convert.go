@@ -25,7 +25,7 @@ type converter struct {
 	dst         *Store
 	b           *Batch
 	convertMeta func(name string, value []byte) ([]byte, error)
-	replicas    []DamagedReplica // all replicas in the catalog, with Err unset
+	replicas    []CorruptReplica // all replicas in the catalog, with Err unset
 
 	log        *slog.Logger
 	lastReport time.Time
@@ -37,9 +37,9 @@ const (
 	progressInterval  = 10 * time.Second
 )
 
-// DamagedReplica is a replica that ConvertLegacy could not read completely. The new store marks it as missing
+// CorruptReplica is a replica that ConvertLegacy could not read completely. The new store marks it as missing
 // everything, so that the node fetches it from another node.
-type DamagedReplica struct {
+type CorruptReplica struct {
 	Generation Generation
 	Partition  partition.ID
 	Err        error
@@ -54,7 +54,7 @@ type DamagedReplica struct {
 // If any replicas are returned as damaged, the caller may use the new store only if other nodes have their data.
 func ConvertLegacy(
 	from string, o Options, convertMeta func(name string, value []byte) ([]byte, error),
-) (damaged []DamagedReplica, err error) {
+) (damaged []CorruptReplica, err error) {
 	if err := checkConversionSpace(o.FS, from); err != nil {
 		return nil, err
 	}
@@ -85,9 +85,9 @@ func ConvertLegacy(
 
 // run converts the node's own keys, and then one replica at a time, so that corruption in one does not affect the
 // others.
-func (c *converter) run() (damaged []DamagedReplica, err error) {
+func (c *converter) run() (damaged []CorruptReplica, err error) {
 	if err := c.convertSlot(nodeSlot); err != nil {
-		if errors.Is(err, legacy.ErrDamaged) {
+		if errors.Is(err, legacy.ErrCorrupt) {
 			err = corruptStoreError("%w", err)
 		}
 		return nil, err
@@ -98,7 +98,7 @@ func (c *converter) run() (damaged []DamagedReplica, err error) {
 		switch {
 		case d.Err == nil:
 			continue
-		case !errors.Is(d.Err, ErrCorrupt) && !errors.Is(d.Err, legacy.ErrDamaged):
+		case !errors.Is(d.Err, ErrCorrupt) && !errors.Is(d.Err, legacy.ErrCorrupt):
 			return nil, d.Err
 		}
 		c.markIncomplete(d.slot)
@@ -226,7 +226,7 @@ func (c *converter) convertNodeKey(kind byte, rest, v []byte) error {
 		g := Generation(binary.BigEndian.Uint64(rest))
 		p := partition.ID(binary.BigEndian.Uint32(rest[8:]))
 		c.b.putCatalogEntry(g, &Replica{Partition: p, Slot: Slot(slot), Origin: origin})
-		c.replicas = append(c.replicas, DamagedReplica{Generation: g, Partition: p, slot: Slot(slot)})
+		c.replicas = append(c.replicas, CorruptReplica{Generation: g, Partition: p, slot: Slot(slot)})
 	case kindMeta:
 		value, err := c.convertMeta(string(rest), v)
 		if err != nil {

@@ -68,14 +68,14 @@ func checkWitness(fsys vfs.FS, dir string) error {
 		err = checkExtent(fsys, fsys.PathJoin(dir, current), manifest, legacy.ManifestEnd)
 	}
 
-	if !errors.Is(err, legacy.ErrDamaged) {
+	if !errors.Is(err, legacy.ErrCorrupt) {
 		return err
 	}
 	return fmt.Errorf("%w: %w; nothing was changed; only if there is no other replica and no backup, "+
 		"rename %s to %s to start the node without the lost data", ErrStoreCorrupt, err, marker, strings.TrimSuffix(marker, text)+legacy.NoWitness)
 }
 
-// checkExtent returns legacy.ErrDamaged if a file is missing, or corrupt within its durable extent. end returns the
+// checkExtent returns legacy.ErrCorrupt if a file is missing, or corrupt within its durable extent. end returns the
 // length of the file's valid prefix.
 func checkExtent(fsys vfs.FS, path string, durable legacy.Extent, end func(file []byte) int) error {
 	if durable.Bytes == 0 {
@@ -84,7 +84,7 @@ func checkExtent(fsys vfs.FS, path string, durable legacy.Extent, end func(file 
 
 	f, err := fsys.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: %s is missing", legacy.ErrDamaged, path)
+		return fmt.Errorf("%w: %s is missing", legacy.ErrCorrupt, path)
 	}
 	if err != nil {
 		return err
@@ -95,7 +95,7 @@ func checkExtent(fsys vfs.FS, path string, durable legacy.Extent, end func(file 
 	}
 
 	if at := end(content); int64(at) < durable.Bytes {
-		return fmt.Errorf("%w: %s is readable only up to byte %d, but %d bytes were synced", legacy.ErrDamaged, path, at, durable.Bytes)
+		return fmt.Errorf("%w: %s is readable only up to byte %d, but %d bytes were synced", legacy.ErrCorrupt, path, at, durable.Bytes)
 	}
 	return nil
 }

@@ -175,7 +175,7 @@ func (s *rotatingStore) rotate() {
 
 func expectNoAlarm(t *testing.T, s *storage.Store) {
 	t.Helper()
-	if d := s.Damage(); d != (storage.Damage{}) {
+	if d := s.Corruption(); d != (storage.Corruption{}) {
 		t.Errorf("got %+v, want no damage", d)
 	}
 }
@@ -260,11 +260,11 @@ func TestRotationClearsManifestCorruptionReport(t *testing.T) {
 		s := openRotating(t, mem, func(errorfs.Op) {})
 		fileBuffer(t, mem, newestFile(t, mem, "MANIFEST-*"))[20] ^= 1
 		must(t, s.Scrub(unpaced))
-		expectStoreCorrupt(t, s.Damage().Err)
+		expectStoreCorrupt(t, s.Corruption().Err)
 
 		s.rotate()
 
-		must(t, s.Damage().Err)
+		must(t, s.Corruption().Err)
 		must(t, readKey(open(t, mem.CrashClone(vfs.CrashCloneCfg{})), s.slot, 1))
 	})
 }

@@ -37,7 +37,7 @@ type modelReplica struct {
 
 	log     map[partition.Seq]partition.LogRecord
 	data    map[string]partition.Record
-	stamp   partition.Stamp
+	stamp   partition.Timestamp
 	commit  partition.Seq
 	missing *partition.Missing
 }
@@ -77,15 +77,15 @@ func (c *modelReplica) terms() []partition.TermStart {
 
 func (c *modelReplica) position() partition.Position {
 	return partition.Position{
-		Last: c.last(), LogStart: c.start, Terms: c.terms(), Stamp: c.stamp, Commit: c.commit, Missing: c.missing,
+		Last: c.last(), LogStart: c.start, Terms: c.terms(), Timestamp: c.stamp, Commit: c.commit, Missing: c.missing,
 	}
 }
 
 func (c *modelReplica) appendRecord(r partition.LogRecord) {
 	c.ids = append(c.ids, r.ID)
 	c.log[r.ID.Seq] = r
-	if !r.Import {
-		c.stamp = max(c.stamp, r.Stamp)
+	if !r.KeepsTimestamp {
+		c.stamp = max(c.stamp, r.Timestamp)
 	}
 }
 
@@ -95,9 +95,9 @@ func (c *modelReplica) appendEntry(e *partition.Entry, commit partition.Seq) {
 	key := string(e.Key)
 	switch e.Kind {
 	case partition.EntryPut:
-		c.data[key] = partition.Record{Stamp: e.Stamp, Value: e.Value}
+		c.data[key] = partition.Record{Timestamp: e.Timestamp, Value: e.Value}
 	case partition.EntryTombstone:
-		c.data[key] = partition.Record{Stamp: e.Stamp, Tombstone: true}
+		c.data[key] = partition.Record{Timestamp: e.Timestamp, Tombstone: true}
 	case partition.EntryDelete:
 		delete(c.data, key)
 	}
@@ -122,7 +122,7 @@ func (c *modelReplica) beginTransfer(h *partition.TransferHead) {
 		delete(c.log, seq)
 	}
 	c.ids = c.ids[:h.After.Seq-c.before]
-	c.stamp = max(c.stamp, h.Position.Stamp)
+	c.stamp = max(c.stamp, h.Position.Timestamp)
 	c.commit = max(min(c.commit, h.After.Seq), h.Position.Commit)
 	for _, r := range h.Records {
 		c.appendRecord(r)
@@ -154,7 +154,7 @@ func (c *modelReplica) dump(out *strings.Builder, g storage.Generation, p partit
 }
 
 func dumpKey(out *strings.Builder, key []byte, r partition.Record) {
-	fmt.Fprintf(out, "%x: %d %t %d bytes %08x\n", key, r.Stamp, r.Tombstone, len(r.Value), crc32.ChecksumIEEE(r.Value))
+	fmt.Fprintf(out, "%x: %d %t %d bytes %08x\n", key, r.Timestamp, r.Tombstone, len(r.Value), crc32.ChecksumIEEE(r.Value))
 }
 
 // generations is the number of generations that the model uses. It uses only the metadata in metaNames.

@@ -19,7 +19,7 @@ type workload struct {
 	model    model
 	batch    *storage.Batch
 	maxValue int
-	clock    partition.Stamp
+	clock    partition.Timestamp
 	term     partition.Term
 	// planned is called after a change is applied to the model and before it is applied to the store. durable says
 	// whether it must survive a crash once the store's call has returned.
@@ -60,7 +60,7 @@ func (w *workload) step() error {
 		case 0, 1:
 			return w.dropGeneration(g)
 		case 2:
-			return w.clearOriginStamps(g)
+			return w.clearOriginTimestamps(g)
 		}
 		fallthrough
 	case 7, 8, 9:
@@ -154,8 +154,8 @@ func (w *workload) value() []byte {
 	return v
 }
 
-func (w *workload) stamp() partition.Stamp {
-	w.clock += partition.Stamp(1 + w.pick(3))
+func (w *workload) stamp() partition.Timestamp {
+	w.clock += partition.Timestamp(1 + w.pick(3))
 	return w.clock
 }
 
@@ -170,13 +170,13 @@ func (w *workload) nextTerm(after partition.Term) partition.Term {
 // entry returns a random entry that may follow last.
 func (w *workload) entry(last partition.EntryID) *partition.Entry {
 	e := &partition.Entry{LogRecord: partition.LogRecord{
-		ID:      partition.EntryID{Term: w.nextTerm(last.Term), Seq: last.Seq + 1},
-		Kind:    partition.EntryKind(1 + w.pick(3)),
-		Import:  w.pick(4) == 0,
-		Existed: w.pick(2) == 0,
-		Op:      partition.OpID{Node: partition.NodeID(w.pick(9)), Incarnation: 1, Counter: uint64(w.pick(1000))},
-		Stamp:   w.stamp(),
-		Key:     w.key(),
+		ID:             partition.EntryID{Term: w.nextTerm(last.Term), Seq: last.Seq + 1},
+		Kind:           partition.EntryKind(1 + w.pick(3)),
+		KeepsTimestamp: w.pick(4) == 0,
+		Existed:        w.pick(2) == 0,
+		Op:             partition.OpID{Node: partition.NodeID(w.pick(9)), Incarnation: 1, Counter: uint64(w.pick(1000))},
+		Timestamp:      w.stamp(),
+		Key:            w.key(),
 	}}
 	if e.Kind == partition.EntryPut {
 		e.Value = w.value()
@@ -204,7 +204,7 @@ func (w *workload) transfer() error {
 		w.term++ // the new records must differ from the truncated ones
 	}
 
-	h.Position.Stamp, h.Position.Commit, h.Position.Last = w.stamp(), h.After.Seq, h.After
+	h.Position.Timestamp, h.Position.Commit, h.Position.Last = w.stamp(), h.After.Seq, h.After
 	for range w.pick(4) {
 		h.Records = append(h.Records, w.entry(h.Position.Last).LogRecord)
 		h.Position.Last = h.Records[len(h.Records)-1].ID
@@ -216,7 +216,7 @@ func (w *workload) transfer() error {
 		k := partition.KeyState{Key: w.key(), Found: w.pick(3) > 0}
 		delete(c.data, string(k.Key))
 		if k.Found {
-			k.Record = partition.Record{Stamp: w.stamp(), Tombstone: w.pick(3) == 0}
+			k.Record = partition.Record{Timestamp: w.stamp(), Tombstone: w.pick(3) == 0}
 			if !k.Tombstone {
 				k.Value = w.value()
 			}
@@ -272,7 +272,7 @@ func (w *workload) move(from, to storage.Generation) error {
 	for _, p := range slices.Sorted(maps.Keys(w.model.replicas[from])) {
 		c := w.model.replicas[from][p]
 		if c.missing == nil && w.model.replicas[to][p] == nil && w.pick(4) > 0 {
-			moves[p] = partition.Origin{Cluster: partition.ClusterID(w.pick(3)), Stamp: c.stamp}
+			moves[p] = partition.Origin{Cluster: partition.ClusterID(w.pick(3)), Timestamp: c.stamp}
 			w.model.replicas[to][p] = c.moved(moves[p])
 		}
 	}
@@ -290,14 +290,14 @@ func (w *workload) dropGeneration(g storage.Generation) error {
 	return w.store.DropGeneration(g, change)
 }
 
-func (w *workload) clearOriginStamps(g storage.Generation) error {
+func (w *workload) clearOriginTimestamps(g storage.Generation) error {
 	changed, odd := false, func(p partition.ID) bool { return p%2 == 1 }
 	for p, c := range w.model.replicas[g] {
 		if odd(p) {
-			changed = changed || c.origin.Stamp != 0
-			c.origin.Stamp = 0
+			changed = changed || c.origin.Timestamp != 0
+			c.origin.Timestamp = 0
 		}
 	}
 	w.planned(changed)
-	return w.store.ClearOriginStamps(g, odd)
+	return w.store.ClearOriginTimestamps(g, odd)
 }

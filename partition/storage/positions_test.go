@@ -13,7 +13,7 @@ func TestStoredPositionReflectsEveryLogChange(t *testing.T) {
 	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)
 	imported := put(7, 6, "f", "")
-	imported.Import, imported.Stamp = true, 99999
+	imported.KeepsTimestamp, imported.Timestamp = true, 99999
 
 	steps := []struct {
 		name string

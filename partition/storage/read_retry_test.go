@@ -46,7 +46,7 @@ func TestTransientReadErrorsAreNotCorruption(t *testing.T) {
 
 			err := c.read(t, s)
 
-			if d := s.Damage(); err != nil || d != (storage.Damage{}) || time.Since(start) < c.length {
+			if d := s.Corruption(); err != nil || d != (storage.Corruption{}) || time.Since(start) < c.length {
 				t.Errorf("%s gets %v after %v, and the damage is %+v", reader, err, time.Since(start), d)
 			}
 		})
@@ -64,13 +64,13 @@ func TestPersistentReadErrorsAreCorruptionUntilScrubSucceeds(t *testing.T) {
 			t.Errorf("a read of known damage gets %v after %v", err, time.Since(start))
 		}
 		_, _ = s.Repair(t.Context()) // it may be unable to read the catalog
-		expectStoreCorrupt(t, s.Damage().Err)
+		expectStoreCorrupt(t, s.Corruption().Err)
 
 		time.Sleep(length)
 		must(t, s.Scrub(unpaced))
 
-		if damaged := repair(t, s); len(damaged) > 0 || s.Damage().Err != nil {
-			t.Errorf("the slots %v are still damaged: %v", damaged, s.Damage().Err)
+		if damaged := repair(t, s); len(damaged) > 0 || s.Corruption().Err != nil {
+			t.Errorf("the slots %v are still damaged: %v", damaged, s.Corruption().Err)
 		}
 	})
 }
@@ -84,7 +84,7 @@ func TestReadRetriesDoNotDelayScrubCancellation(t *testing.T) {
 
 		err := s.Scrub(func(int) error { return ctx.Err() })
 
-		if d := s.Damage(); !errors.Is(err, context.DeadlineExceeded) || d.Files > 0 || time.Since(start) > 2*time.Second {
+		if d := s.Corruption(); !errors.Is(err, context.DeadlineExceeded) || d.Files > 0 || time.Since(start) > 2*time.Second {
 			t.Errorf("got %v after %v, and the damage is %+v", err, time.Since(start), d)
 		}
 	})

@@ -13,7 +13,7 @@ import (
 func TestDataFormatKeepsEveryRecordField(t *testing.T) {
 	// No valid record has all fields, so they are spread over three.
 	inline := golden.Filled[partition.Record]()
-	segmented, tombstone := inline, partition.Record{Stamp: inline.Stamp, Tombstone: true, Value: []byte{}}
+	segmented, tombstone := inline, partition.Record{Timestamp: inline.Timestamp, Tombstone: true, Value: []byte{}}
 	inline.Tombstone, inline.LeftOut = false, 0
 	segmented.Tombstone, segmented.Value = false, nil
 	for _, want := range []partition.Record{inline, segmented, tombstone} {

@@ -15,7 +15,7 @@ func TestScanResumesFromCursor(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slots := fillGeneration(t, s)
 	commit(t, s, func(b *storage.Batch) { b.Append(slots[1], remove(12, 6, "1-3", true), 5) })
-	if err := s.MoveReplicas(1, 2, map[partition.ID]partition.Origin{0: {}, 1: {Cluster: 5, Stamp: 1003}, 2: {}, 3: {}}, nil); err != nil {
+	if err := s.MoveReplicas(1, 2, map[partition.ID]partition.Origin{0: {}, 1: {Cluster: 5, Timestamp: 1003}, 2: {}, 3: {}}, nil); err != nil {
 		t.Fatal(err)
 	}
 	other := create(t, s, 3, 0)

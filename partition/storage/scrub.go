@@ -43,7 +43,7 @@ var errKnownCorrupt = errors.New("the file was found to be corrupt earlier")
 func (s *Store) ScrubbedAt() time.Time { return s.loadScrubState().Ended }
 
 // Scrub verifies the sstables and the manifest on disk, resuming the previous pass if it was interrupted. Corruption is
-// reported by Repair and Damage, not as an error. If one file cannot be checked, Scrub still checks the others.
+// reported by Repair and Corruption, not as an error. If one file cannot be checked, Scrub still checks the others.
 func (s *Store) Scrub(pace PaceFunc) error {
 	d, onDisk := s.engine.(*diskEngine)
 	if !onDisk {

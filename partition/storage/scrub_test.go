@@ -85,7 +85,7 @@ func TestScrubReadsEachKindOfBlock(t *testing.T) {
 
 			must(t, s.Scrub(unpaced))
 
-			if s.Damage().Files != 1 {
+			if s.Corruption().Files != 1 {
 				t.Errorf("a bad bit in the %s has passed", kind)
 			}
 		})
@@ -108,7 +108,7 @@ func TestScrubDetectsTruncatedOrMissingSSTableOnRealFileSystem(t *testing.T) {
 		appendToAll(t, s, 1)
 
 		must(t, s.Scrub(unpaced))
-		before := s.Damage().Files
+		before := s.Corruption().Files
 		table, _ := findValue(t, fs, valueIn(1, 1))
 		must(t, damage(filepath.Join(o.Dir, table)))
 		must(t, s.Scrub(unpaced))
@@ -166,7 +166,7 @@ func TestScrubFindsCorruptManifest(t *testing.T) {
 
 	must(t, s.Scrub(unpaced))
 
-	expectStoreCorrupt(t, s.Damage().Err)
+	expectStoreCorrupt(t, s.Corruption().Err)
 }
 
 func TestScrubToleratesConcurrentWritesAndCompactions(t *testing.T) {
@@ -182,7 +182,7 @@ func TestScrubToleratesConcurrentWritesAndCompactions(t *testing.T) {
 			return nil
 		}))
 	}
-	if d := s.Damage(); d != (storage.Damage{}) {
+	if d := s.Corruption(); d != (storage.Corruption{}) {
 		t.Errorf("got %+v", d)
 	}
 }

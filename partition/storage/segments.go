@@ -16,18 +16,18 @@ import (
 // segmentHeaderLen is the length of a segment's checksum and timestamp.
 const segmentHeaderLen = checksumLen + stampLen
 
-func putSegment(buf []byte, stamp partition.Stamp, segment []byte) {
+func putSegment(buf []byte, stamp partition.Timestamp, segment []byte) {
 	binary.BigEndian.PutUint64(buf[stampOffset:], uint64(stamp))
 	copy(buf[segmentHeaderLen:], segment)
 	binary.BigEndian.PutUint32(buf, crc32.Checksum(buf[checksumLen:], castagnoli))
 }
 
 // decodeSegment verifies a segment's checksum and timestamp, and returns its bytes, which alias buf.
-func decodeSegment(buf []byte, want partition.Stamp) ([]byte, error) {
+func decodeSegment(buf []byte, want partition.Timestamp) ([]byte, error) {
 	if err := verifyChecksum(buf, segmentHeaderLen); err != nil {
 		return nil, err
 	}
-	if stamp := partition.Stamp(binary.BigEndian.Uint64(buf[stampOffset:])); stamp != want {
+	if stamp := partition.Timestamp(binary.BigEndian.Uint64(buf[stampOffset:])); stamp != want {
 		return nil, fmt.Errorf("%w: found a segment of version %d in the value of version %d", ErrCorrupt, stamp, want)
 	}
 	return buf[segmentHeaderLen:], nil
@@ -94,7 +94,7 @@ func (b *Batch) writeSegments(s Slot, key []byte, group uint32, rec *partition.R
 		b.key = appendSegmentKey(b.key[:0], s, key, index)
 		op := b.b.SetDeferred(len(b.key), segmentHeaderLen+len(segment))
 		copy(op.Key, b.key)
-		putSegment(op.Value, rec.Stamp, segment)
+		putSegment(op.Value, rec.Timestamp, segment)
 		b.recordErr(op.Finish())
 		index++
 	}
@@ -136,7 +136,7 @@ func (b *Batch) grow(n int) {
 }
 
 // appendSegment reads a segment of the key's value with the given timestamp, and appends it to value.
-func (r reader) appendSegment(value []byte, s Slot, key []byte, index int, stamp partition.Stamp) ([]byte, error) {
+func (r reader) appendSegment(value []byte, s Slot, key []byte, index int, stamp partition.Timestamp) ([]byte, error) {
 	buf, closer, found, err := r.from.get(appendSegmentKey(nil, s, key, index))
 	defer closer.Close()
 	if err == nil && !found {

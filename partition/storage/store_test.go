@@ -107,11 +107,11 @@ func TestGetReturnsCommittedRecords(t *testing.T) {
 				t.Errorf("%q is still there: %+v", k, r)
 			}
 		case k == "tombstoned":
-			if !found || !r.Tombstone || len(r.Value) != 0 || r.Stamp != 1009 {
+			if !found || !r.Tombstone || len(r.Value) != 0 || r.Timestamp != 1009 {
 				t.Errorf("%q: %+v, found %t, want a tombstone at 1009", k, r, found)
 			}
-		case !found || r.Tombstone || string(r.Value) != values[i] || r.Stamp != partition.Stamp(1001+i):
-			t.Errorf("%.20q: value of %d bytes at %d, found %t, want %d bytes", k, len(r.Value), r.Stamp, found, len(values[i]))
+		case !found || r.Tombstone || string(r.Value) != values[i] || r.Timestamp != partition.Timestamp(1001+i):
+			t.Errorf("%.20q: value of %d bytes at %d, found %t, want %d bytes", k, len(r.Value), r.Timestamp, found, len(values[i]))
 		}
 		if err := closer.Close(); err != nil {
 			t.Fatal(err)

@@ -23,8 +23,8 @@ func TestStaleRequestIsRejectedOnlyIfItHasIdempotencyKey(t *testing.T) {
 		{"", true, nil},
 	} {
 		cluster := &script{T: t, now: 1, rounds: []round{expect("decide a1")}}
-		lines := []Line{{Op: partition.Op{Key: []byte("a")}}}
-		_, err := Execute(cluster, &Request{Lines: lines, IdempotencyKey: c.idempotencyKey, Arrival: fakeArrival{c.stale}})
+		lines := []Operation{{Op: partition.Op{Key: []byte("a")}}}
+		_, err := Execute(cluster, &Request{Operations: lines, IdempotencyKey: c.idempotencyKey, Arrival: fakeArrival{c.stale}})
 		if !errors.Is(err, c.want) || (err != nil && len(cluster.sent) > 0) {
 			t.Errorf("%+v: got %v after %d steps", c, err, len(cluster.sent))
 		}

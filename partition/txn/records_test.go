@@ -20,19 +20,19 @@ var (
 		ID: sampleID, Receipt: Name([]byte("0123456789abcdef")), Deadline: 1 << 40, Cluster: 77, Home: 700, Term: 38,
 	}
 	sampleIntent = Intent{Attempt: sampleAttempt, Write: partition.Entry{
-		LogRecord: partition.LogRecord{Kind: partition.EntryPut, Existed: true}, Expires: 300, Ended: 5, Value: []byte("new"),
+		LogRecord: partition.LogRecord{Kind: partition.EntryPut, Existed: true}, Expires: 300, PreviousExpiry: 5, Value: []byte("new"),
 	}}
 	sampleReceipt = Receipt{
 		Attempt: sampleID, Committed: true, Fingerprint: 0x0101, Partitions: []partition.ID{4, 1023},
 		Prepared: []Result{
-			{Outcome: partition.Outcome{Existed: true, Stamp: 9}, Expires: 300, Value: []byte("old")},
+			{Outcome: partition.Outcome{Existed: true, Timestamp: 9}, Expires: 300, Value: []byte("old")},
 			{Outcome: partition.Outcome{Failed: true, NoNumber: true}, Value: []byte{}},
 		},
-		Anchor: Result{Outcome: partition.Outcome{Stamp: 10, Sum: -2}, Value: []byte{}},
+		Anchor: Result{Outcome: partition.Outcome{Timestamp: 10, Sum: -2}, Value: []byte{}},
 	}
-	sampleLines = []Line{
+	sampleLines = []Operation{
 		{Op: partition.Op{Kind: partition.OpPut, Key: []byte("a"), Value: []byte("v"), TTL: time.Minute, Condition: partition.Condition{IfAbsent: true}}},
-		{Op: partition.Op{Kind: partition.OpPut, Key: []byte("b"), KeepEnd: true, Condition: partition.Condition{IfStamp: []partition.Stamp{9, 300}}}},
+		{Op: partition.Op{Kind: partition.OpPut, Key: []byte("b"), KeepExpiry: true, Condition: partition.Condition{IfTimestamp: []partition.Timestamp{9, 300}}}},
 		{Op: partition.Op{Kind: partition.OpAdd, Key: []byte("c"), Add: partition.Add{By: -1, Min: new(int64(-5)), Max: new(int64(5))}}},
 		{Op: partition.Op{Kind: partition.OpDelete, Key: []byte("d"), Condition: partition.Condition{IfPresent: true}}},
 		{Op: partition.Op{Key: []byte("e")}, Get: true},
@@ -135,23 +135,23 @@ func TestReceiptNamesDifferForInputsWithSameConcatenation(t *testing.T) {
 
 func TestFingerprintCoversEveryField(t *testing.T) {
 	seen := map[uint64]string{fingerprint(sampleLines): "nothing", fingerprint(sampleLines[1:]): "the number of lines"}
-	for name, change := range map[string]func(l []Line){
-		"order":        func(l []Line) { l[0], l[1] = l[1], l[0] },
-		"kind":         func(l []Line) { l[3].Op.Kind = 0 },
-		"key":          func(l []Line) { l[0].Op.Key = []byte("x") },
-		"value":        func(l []Line) { l[0].Op.Value = []byte("x") },
-		"TTL":          func(l []Line) { l[0].Op.TTL++ },
-		"KeepEnd":      func(l []Line) { l[1].Op.KeepEnd = false },
-		"IfAbsent":     func(l []Line) { l[0].Op.Condition.IfAbsent = false },
-		"IfPresent":    func(l []Line) { l[3].Op.Condition.IfPresent = false },
-		"a version":    func(l []Line) { l[1].Op.Condition.IfStamp = []partition.Stamp{9, 301} },
-		"no version":   func(l []Line) { l[1].Op.Condition.IfStamp = []partition.Stamp{} },
-		"any version":  func(l []Line) { l[1].Op.Condition.IfStamp = nil },
-		"amount":       func(l []Line) { l[2].Op.Add.By = 1 },
-		"minimum":      func(l []Line) { l[2].Op.Add.Min = new(int64) },
-		"no minimum":   func(l []Line) { l[2].Op.Add.Min = nil },
-		"maximum":      func(l []Line) { l[2].Op.Add.Max = new(int64) },
-		"get or check": func(l []Line) { l[4].Get = false },
+	for name, change := range map[string]func(l []Operation){
+		"order":        func(l []Operation) { l[0], l[1] = l[1], l[0] },
+		"kind":         func(l []Operation) { l[3].Op.Kind = 0 },
+		"key":          func(l []Operation) { l[0].Op.Key = []byte("x") },
+		"value":        func(l []Operation) { l[0].Op.Value = []byte("x") },
+		"TTL":          func(l []Operation) { l[0].Op.TTL++ },
+		"KeepExpiry":   func(l []Operation) { l[1].Op.KeepExpiry = false },
+		"IfAbsent":     func(l []Operation) { l[0].Op.Condition.IfAbsent = false },
+		"IfPresent":    func(l []Operation) { l[3].Op.Condition.IfPresent = false },
+		"a version":    func(l []Operation) { l[1].Op.Condition.IfTimestamp = []partition.Timestamp{9, 301} },
+		"no version":   func(l []Operation) { l[1].Op.Condition.IfTimestamp = []partition.Timestamp{} },
+		"any version":  func(l []Operation) { l[1].Op.Condition.IfTimestamp = nil },
+		"amount":       func(l []Operation) { l[2].Op.Add.By = 1 },
+		"minimum":      func(l []Operation) { l[2].Op.Add.Min = new(int64) },
+		"no minimum":   func(l []Operation) { l[2].Op.Add.Min = nil },
+		"maximum":      func(l []Operation) { l[2].Op.Add.Max = new(int64) },
+		"get or check": func(l []Operation) { l[4].Get = false },
 	} {
 		lines := slices.Clone(sampleLines)
 		change(lines)
@@ -204,7 +204,7 @@ func FuzzDecoders(f *testing.F) {
 	f.Add(sampleReceipt.Value())
 	f.Add(encode((&Reply{Status: Found, Receipt: sampleReceipt}).Code))
 	for i, line := range sampleLines {
-		f.Add(encode((&Step{Kind: StepKind(1 + i), Term: 1, Attempt: sampleAttempt, Line: line, Receipt: sampleReceipt}).Code))
+		f.Add(encode((&Step{Kind: StepKind(1 + i), Term: 1, Attempt: sampleAttempt, Operation: line, Receipt: sampleReceipt}).Code))
 	}
 	f.Fuzz(func(t *testing.T, input []byte) {
 		checkRoundTrip(t, input, (*Intent).code)

@@ -10,11 +10,11 @@ import (
 
 // resultsInRequestOrder returns a receipt's results for the client, in the order of the request's operations.
 func (co *coordinator) resultsInRequestOrder(r *Receipt) []Result {
-	results := make([]Result, len(co.req.Lines))
+	results := make([]Result, len(co.req.Operations))
 	for i, line := range co.prepared {
 		res := r.Prepared[i]
 		if res.AwaitsCommit && r.DecidedAt != 0 {
-			res.Expires = r.DecidedAt.After(co.req.Lines[line].Op.TTL)
+			res.Expires = r.DecidedAt.After(co.req.Operations[line].Op.TTL)
 		}
 		res.AwaitsCommit = false
 		results[line] = res
@@ -56,8 +56,8 @@ func dropSuccesses(results []Result) {
 // an idempotency key does not store large values.
 func (co *coordinator) readAnchorAgain(res *Result) error {
 	key := co.keyOf(co.anchor)
-	again, err := Execute(co.cluster, &Request{Lines: []Line{{Op: partition.Op{Key: key}, Get: true}}})
-	if err != nil || again.Results[0].Stamp != res.Stamp {
+	again, err := Execute(co.cluster, &Request{Operations: []Operation{{Op: partition.Op{Key: key}, Get: true}}})
+	if err != nil || again.Results[0].Timestamp != res.Timestamp {
 		return fmt.Errorf("%w: the transaction has taken effect, but the value that it read from %.100q can no longer be returned; "+
 			"an idempotency key prevents this in future transactions",
 			partition.ErrUnknown, key)

@@ -31,7 +31,7 @@ func nodeWithUnreadableKey(t *testing.T) *clitest.Node {
 			t.Error("the restore keeps reading the damaged key")
 			return `{"status":400}`
 		}
-		return fmt.Sprintf(`{"status":503,"key":"bad","detail":"%v: see dht status"}`, partition.ErrDamaged)
+		return fmt.Sprintf(`{"status":503,"key":"bad","detail":"%v: see dht status"}`, partition.ErrOnlyReplicaCorrupt)
 	}
 
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -6,8 +6,6 @@
 // A request allocates nothing, and only the status and the length of a response are parsed.
 //
 // The only dependency on the store is the URL path of a key. Implement Protocol to load another server.
-//
-// This package is not a public API, and any release may change it.
 package loadgen
 
 import (

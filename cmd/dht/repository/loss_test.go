@@ -10,7 +10,7 @@ import (
 )
 
 func TestDataLossIsDetectedBetweenRestorePoints(t *testing.T) {
-	at := func(term partition.Term, seq partition.Seq, lostAt partition.Version) string {
+	at := func(term partition.Term, seq partition.Seq, lostAt partition.RingVersion) string {
 		return txn.CutPosition{Last: []partition.EntryID{{Term: 1, Seq: 1}, {Term: term, Seq: seq}}, LostAt: lostAt}.String()
 	}
 	for name, c := range map[string]struct {

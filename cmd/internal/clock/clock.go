@@ -105,9 +105,9 @@ func (c *Clock) Open(store *storage.Store, generation storage.Generation) error 
 		return fmt.Errorf("cannot read the replicas' latest versions to initialize the clock: %w", err)
 	}
 
-	var highest partition.Stamp
+	var highest partition.Timestamp
 	for _, replica := range replicas {
-		highest = max(highest, replica.Position.Stamp)
+		highest = max(highest, replica.Position.Timestamp)
 	}
 	if last := time.UnixMicro(int64(highest)); c.rawWall().Before(last.Add(-maxVersionLead)) {
 		c.raiseFloor(last)
@@ -215,7 +215,7 @@ func (c *Clock) IsWaiting() bool {
 //
 // Compare waits for all running nodes, because after a cluster-wide power loss, the first node to respond may be the
 // only one with a wrong clock.
-func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(context.Context) (latest partition.Stamp, complete bool)) {
+func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(context.Context) (latest partition.Timestamp, complete bool)) {
 	latest, complete := queryPeers(ctx)
 	for start := c.monotonic(); !complete; latest, complete = queryPeers(ctx) {
 		if c.monotonic()-start > bootWindow || SleepWithJitter(ctx, compareInterval) != nil {

@@ -22,10 +22,10 @@ func (d *downtime) observe(m *partition.Map) {
 	down := make(map[partition.NodeID]time.Time)
 	for _, p := range m.Peers {
 		since, known := d.downSince[p.ID]
-		if _, old := before.Peer(p.ID); !known && old && !before.IsSilent(p.ID) {
+		if _, old := before.Peer(p.ID); !known && old && !before.IsDown(p.ID) {
 			since, known = time.Now(), true
 		}
-		if known && m.IsSilent(p.ID) {
+		if known && m.IsDown(p.ID) {
 			down[p.ID] = since
 		}
 	}

@@ -38,10 +38,10 @@ func (mb *Member) stopWhenFenced() {
 // appliedVersion returns the newest version of the partition map that the stored replicas show this node to have
 // applied. A partition's term is the map version at which the term began, and a replica accepts entries of a term only
 // after the node has applied that map.
-func (cfg *Config) appliedVersion() (version partition.Version) {
+func (cfg *Config) appliedVersion() (version partition.RingVersion) {
 	replicas, _ := cfg.Host.Store.Replicas(cfg.Record.Generation) // host.Open reports the same error
 	for _, r := range replicas {
-		version = max(version, partition.Version(r.Position.Last.Term))
+		version = max(version, partition.RingVersion(r.Position.Last.Term))
 	}
 	return version
 }

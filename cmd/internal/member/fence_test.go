@@ -20,7 +20,7 @@ func TestAppliedVersionIsHighestTermOfAnyReplica(t *testing.T) {
 	for id, term := range []partition.Term{5, 9, 7} {
 		slot, err := store.Create(cfg.Record.Generation, partition.ID(id))
 		harness.Must(t, err)
-		record := partition.LogRecord{ID: partition.EntryID{Term: term, Seq: 1}, Kind: partition.EntryPut, Key: []byte("k"), Stamp: 1}
+		record := partition.LogRecord{ID: partition.EntryID{Term: term, Seq: 1}, Kind: partition.EntryPut, Key: []byte("k"), Timestamp: 1}
 		batch := store.NewBatch()
 		batch.Append(slot, &partition.Entry{LogRecord: record}, 0)
 		harness.Must(t, batch.Commit())

@@ -47,7 +47,7 @@ func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin
 	defer cancel()
 	// Ignore a timeout, because the report shows how far the removal has progressed.
 	_, _ = mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool {
-		awaitsElection := func(row *partition.Row) bool { return row.Unclean && !m.IsSilent(row.Primary) }
+		awaitsElection := func(row *partition.Row) bool { return row.Unclean && !m.IsDown(row.Primary) }
 		return !m.HasPeer(p.ID) && CountRows(m, awaitsElection) == 0
 	})
 
@@ -84,7 +84,7 @@ func (mb *Member) waitUntilDown(ctx context.Context, name string) (partition.Pee
 	defer cancel()
 	_, waitErr := mb.Raft.WaitFor(waitCtx, func(m *partition.Map) bool {
 		p, err = findPeerToForget(m, name)
-		return err != nil || m.IsSilent(p.ID)
+		return err != nil || m.IsDown(p.ID)
 	})
 
 	switch {
@@ -113,7 +113,7 @@ func findPeerToForget(m *partition.Map, name string) (partition.Peer, error) {
 		names = append(names, p.Name)
 		switch {
 		case p.Name != name && p.ID.String() != name:
-		case m.IsSilent(p.ID):
+		case m.IsDown(p.ID):
 			down = append(down, p)
 		case p.State == partition.Leaving:
 			leaving = append(leaving, p)
@@ -139,7 +139,7 @@ func findPeerToForget(m *partition.Map, name string) (partition.Peer, error) {
 func forgetError(err error, p partition.Peer, m *partition.Map) error {
 	var refusal fsm.Refusal
 	switch {
-	case errors.Is(err, fsm.ErrLastCopy):
+	case errors.Is(err, fsm.ErrLastReplica):
 		return lastCopyError(p, m)
 	case errors.As(err, &refusal):
 		return fmt.Errorf("%w: %s cannot be forgotten now: %w", admin.ErrConflict, p.Name, err)
@@ -149,11 +149,11 @@ func forgetError(err error, p partition.Peer, m *partition.Map) error {
 
 // lastCopyError says what it would cost to forget a peer that has the only in-sync replica of some partitions.
 func lastCopyError(p partition.Peer, m *partition.Map) error {
-	only := m.OnlyCopyOn(p.ID)
-	partitions := fmt.Sprintf("%d of %d partitions (%s)", len(only), len(m.Table),
+	only := m.OnlyReplicaOn(p.ID)
+	partitions := fmt.Sprintf("%d of %d partitions (%s)", len(only), len(m.Rows),
 		english.List(only, func(id partition.ID) string { return fmt.Sprint(id) }))
 
-	mayHaveWrittenAlone := func(id partition.ID) bool { return m.Table[id].MinInSync < 2 || len(m.Table[id].Former) == 0 }
+	mayHaveWrittenAlone := func(id partition.ID) bool { return m.Rows[id].MinInSync < 2 || len(m.Rows[id].Former) == 0 }
 	if slices.ContainsFunc(only, mayHaveWrittenAlone) {
 		return fmt.Errorf("%w: %s alone has the latest writes of %s: start that node again, "+
 			"or give up those writes permanently with --lose-data; each partition then continues from an older replica, "+

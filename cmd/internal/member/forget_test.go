@@ -21,7 +21,7 @@ func TestRefusalToForgetWarnsOfLostWritesOnlyIfNodeMayHaveWrittenAlone(t *testin
 	} {
 		m := &partition.Map{
 			Peers: []partition.Peer{{ID: 1, Name: "a", State: partition.Down}, {ID: 2, Name: "b"}},
-			Table: []partition.Row{{Primary: 1, InSync: ids{1}, Former: test.former, MinInSync: test.minimum}},
+			Rows:  []partition.Row{{Primary: 1, InSync: ids{1}, Former: test.former, MinInSync: test.minimum}},
 		}
 		if got := lastCopyError(m.Peers[0], m).Error(); !strings.Contains(got, test.want) {
 			t.Errorf("%s: got %q, want %q in it", name, got, test.want)

@@ -70,12 +70,12 @@ func (mb *Member) explainMissingMark(earlier txn.CutPosition) string {
 
 // markFor returns the ID of a backup mark applied at ring version begunAt or later, or 0 if there is none. It first
 // proposes a new mark if the newest one predates begunAt, or is at least markInterval old.
-func (mb *Member) markFor(ctx context.Context, begunAt partition.Version) uint64 {
+func (mb *Member) markFor(ctx context.Context, begunAt partition.RingVersion) uint64 {
 	mark, age := mb.newestMark()
 	if mark.Version < begunAt || age.Abs() >= markInterval {
 		ctx, cancel := context.WithTimeout(ctx, markTimeout)
 		defer cancel()
-		now := partition.Stamp(mb.cfg.Host.TrustedWallClock().UnixMicro())
+		now := partition.Timestamp(mb.cfg.Host.TrustedWallClock().UnixMicro())
 		if err := mb.Raft.AddBackupMark(ctx, rand.Uint64()|1, now); err != nil {
 			mb.Log.Warn("cannot record a backup in Raft: the next backup may have to be a full backup", "error", err)
 		}

@@ -43,7 +43,7 @@ func (n nameHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 
 // logEvents logs the events of other peers between two ring versions. The level is info, because none is a failure of
 // this node. Failures that the cluster cannot tolerate are logged elsewhere.
-func (mb *Member) logEvents(after, until partition.Version) {
+func (mb *Member) logEvents(after, until partition.RingVersion) {
 	for _, e := range mb.Raft.History() {
 		if e.Version > after && e.Version <= until && e.ID != mb.Record.Node {
 			mb.Log.Info(e.Name+" "+e.What, "address", e.Address)

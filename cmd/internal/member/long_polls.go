@@ -40,7 +40,7 @@ func (q *Quorum) endUnservedLongPolls(l *quorumLoss) {
 	}
 	for key := range q.longPolls.Range {
 		poll := key.(*longPoll)
-		if isUnserved(m, l, &m.Table[partition.Of(poll.key, len(m.Table))], q.self.ID) {
+		if isUnserved(m, l, &m.Rows[partition.Of(poll.key, len(m.Rows))], q.self.ID) {
 			poll.cancel(l.err)
 		}
 	}

@@ -32,7 +32,7 @@ func (mb *Member) PrepareRestores(requests []*partition.Request) error {
 		case req.Op.Kind != partition.OpRestore:
 		case hasLeft && req.Op.Condition.IfAbsent:
 			req.Op.Kind = partition.OpPut
-			req.Op.Stamp = 0
+			req.Op.Timestamp = 0
 		default:
 			hasOldVersions = true
 		}
@@ -41,7 +41,7 @@ func (mb *Member) PrepareRestores(requests []*partition.Request) error {
 	if !hasOldVersions {
 		return nil
 	}
-	return mb.clearOriginStamps()
+	return mb.clearOriginTimestamps()
 }
 
 // PrepareRejoin is called before this node rejoins its former cluster, whose map is m. It clears the origin timestamps
@@ -62,12 +62,12 @@ func (mb *Member) PrepareRejoin(m *partition.Map) error {
 		return nil
 	}
 
-	return mb.cfg.Host.Store.ClearOriginStamps(mb.Record.Generation, func(p partition.ID) bool {
-		if m.Version < b.Version || int(p) >= len(m.Table) {
+	return mb.cfg.Host.Store.ClearOriginTimestamps(mb.Record.Generation, func(p partition.ID) bool {
+		if m.Version < b.Version || int(p) >= len(m.Rows) {
 			return true
 		}
 
-		row := &m.Table[p]
+		row := &m.Rows[p]
 		if row.ResetAt > b.Version || row.GivenUp == b.Node {
 			return true
 		}

@@ -33,14 +33,14 @@ func (r *Record) RaiseIncarnation() {
 
 // Bootstrap is the initial state of a cluster of one.
 type Bootstrap struct {
-	Stamp partition.Stamp `json:"stamp"` // all versions that the cluster assigns are above it
+	Timestamp partition.Timestamp `json:"stamp"` // all versions that the cluster assigns are above it
 	// Left is true if the node has left another cluster, and may have kept replicas. Deletes then write tombstones, so
 	// that they take effect if the node rejoins that cluster.
 	Left bool `json:"left,omitempty"`
 	// Version is the former cluster's last known ring version, and Node is this node's ID in that cluster. See
 	// PrepareRejoin.
-	Version partition.Version `json:"version,omitempty"`
-	Node    partition.NodeID  `json:"node,omitempty"`
+	Version partition.RingVersion `json:"version,omitempty"`
+	Node    partition.NodeID      `json:"node,omitempty"`
 	// HalfMerged is set if the node left a cluster before it had finished merging its keys. That cluster may have any
 	// of the keys.
 	HalfMerged partition.ClusterID `json:"half_imported,omitempty"`

@@ -9,8 +9,8 @@ import (
 
 // CountMissingReplicas counts the replicas that are still to be built on available peers, and have a live source.
 func CountMissingReplicas(v health.View) (count int) {
-	for i := range v.Map.Table {
-		row := &v.Map.Table[i]
+	for i := range v.Map.Rows {
+		row := &v.Map.Rows[i]
 		for _, id := range row.Target {
 			if !slices.Contains(row.InSync, id) && !v.IsUnavailable(id) && countLive(v, row) > 0 {
 				count++
@@ -23,9 +23,9 @@ func CountMissingReplicas(v health.View) (count int) {
 // CountUnderReplicated counts the under-replicated partitions, by how many live in-sync replicas they lack.
 func CountUnderReplicated(v health.View) map[int]int {
 	counts := make(map[int]int)
-	wanted := v.Map.WantedCopies()
-	for i := range v.Map.Table {
-		if missing := wanted - countLive(v, &v.Map.Table[i]); missing > 0 {
+	wanted := v.Map.WantedReplicas()
+	for i := range v.Map.Rows {
+		if missing := wanted - countLive(v, &v.Map.Rows[i]); missing > 0 {
 			counts[missing]++
 		}
 	}
@@ -38,8 +38,8 @@ func CountUnwritable(v health.View) int {
 }
 
 func CountRows(m *partition.Map, match func(*partition.Row) bool) (count int) {
-	for i := range m.Table {
-		if match(&m.Table[i]) {
+	for i := range m.Rows {
+		if match(&m.Rows[i]) {
 			count++
 		}
 	}

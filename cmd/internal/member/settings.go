@@ -39,7 +39,7 @@ func (mb *Member) ChangeSettings(ctx context.Context, change *fsm.ChangeSettings
 }
 
 // anyPeerBehind reports whether a reachable peer uses a map older than that ring version.
-func (mb *Member) anyPeerBehind(ctx context.Context, version partition.Version) bool {
+func (mb *Member) anyPeerBehind(ctx context.Context, version partition.RingVersion) bool {
 	var addresses []string
 	for _, p := range mb.Peers.Active() {
 		addresses = append(addresses, p.Address)

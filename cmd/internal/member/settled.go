@@ -20,10 +20,10 @@ import (
 // If a partition involves an unavailable peer or lacks space, only this node's own role must be settled. Partitions
 // without a live in-sync replica are ignored.
 func SettledFor(v health.View, id partition.NodeID) bool {
-	for i := range v.Map.Table {
-		row := &v.Map.Table[i]
+	for i := range v.Map.Rows {
+		row := &v.Map.Rows[i]
 		switch {
-		case !row.HasCopy(id), row.Settled():
+		case !row.HasReplica(id), row.Settled():
 		case !involvesUnavailable(v, row) && !v.Map.LacksRoom(row):
 			return false
 		case countLive(v, row) == 0:
@@ -35,7 +35,7 @@ func SettledFor(v health.View, id partition.NodeID) bool {
 }
 
 // settledAt reports whether the map has at least that ring version, and is settled except for unavailable peers.
-func settledAt(v health.View, version partition.Version) bool {
+func settledAt(v health.View, version partition.RingVersion) bool {
 	return v.Map != nil && v.Map.Version >= version && SettledExceptDown(v)
 }
 
@@ -131,7 +131,7 @@ const othersSettleTimeout = 10 * time.Second
 
 // WaitForOthers waits up to othersSettleTimeout until the given peers use a settled map of at least that ring version,
 // so that a join or leave appears complete on every node. It also waits for this node, if it is in the given cluster.
-func (mb *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) {
+func (mb *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.RingVersion) {
 	ctx, cancel := context.WithTimeout(ctx, othersSettleTimeout)
 	defer cancel()
 	for !mb.othersSettled(ctx, cluster, peers, version) && clock.SleepWithJitter(ctx, pollInterval) == nil {
@@ -140,7 +140,7 @@ func (mb *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID
 
 // othersSettled polls the peers once, and reports whether each uses a map of at least the given version with no pending
 // moves. Unreachable peers are ignored.
-func (mb *Member) othersSettled(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) bool {
+func (mb *Member) othersSettled(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.RingVersion) bool {
 	if mb.Record.Cluster == cluster && !settledAt(mb.SettlingView(mb.HostMap()), version) {
 		return false
 	}

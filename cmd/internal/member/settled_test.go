@@ -30,7 +30,7 @@ func TestNodeIsSettledOnceItsReplicasFinishMoving(t *testing.T) {
 		{"no live in-sync replica", partition.Row{Primary: 3, InSync: ids{3, 4}, Target: ids{1, 2}}, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			m := &partition.Map{Peers: peers, Table: []partition.Row{tt.row}}
+			m := &partition.Map{Peers: peers, Rows: []partition.Row{tt.row}}
 			if got := SettledFor(health.View{Map: m}, 1); got != tt.want {
 				t.Errorf("settled for node 1: got %v, want %v", got, tt.want)
 			}
@@ -57,7 +57,7 @@ func TestClusterIsSettledOnceLiveNodesFinishMovingData(t *testing.T) {
 		{"leaving", partition.Peer{ID: 2, State: partition.Leaving}, whole, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			m := &partition.Map{Version: 7, Peers: []partition.Peer{{ID: 1}, tt.second}, Table: []partition.Row{whole, tt.row}}
+			m := &partition.Map{Version: 7, Peers: []partition.Peer{{ID: 1}, tt.second}, Rows: []partition.Row{whole, tt.row}}
 			if got := settledAt(health.View{Map: m}, 7); got != tt.want {
 				t.Errorf("at its version: got %v, want %v", got, tt.want)
 			}

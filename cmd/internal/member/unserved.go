@@ -39,12 +39,12 @@ func (q *Quorum) unservedErr(p partition.ID, elapsed time.Duration) error {
 	switch {
 	case m == nil:
 		return nil
-	case l != nil && (elapsed > health.ElectionTimeout || isUnserved(m, l, &m.Table[p], q.self.ID)):
+	case l != nil && (elapsed > health.ElectionTimeout || isUnserved(m, l, &m.Rows[p], q.self.ID)):
 		return l.err
-	case l != nil || !isUnserved(m, nil, &m.Table[p], q.self.ID):
+	case l != nil || !isUnserved(m, nil, &m.Rows[p], q.self.ID):
 		return nil
 	}
-	return nodesMissing(describeSoleHolders(m, m.Table[p].InSync, "this partition's latest writes"))
+	return nodesMissing(describeSoleHolders(m, m.Rows[p].InSync, "this partition's latest writes"))
 }
 
 // isUnserved reports whether a partition is known to be unavailable, from the viewpoint of node self. With a Raft
@@ -60,7 +60,7 @@ func isUnserved(m *partition.Map, l *quorumLoss, row *partition.Row, self partit
 // CountUnserved counts the partitions of a map that no node can serve.
 func (q *Quorum) CountUnserved(m *partition.Map) int {
 	l := q.loss()
-	if l == nil && !slices.ContainsFunc(m.Peers, func(p partition.Peer) bool { return m.IsSilent(p.ID) }) {
+	if l == nil && !slices.ContainsFunc(m.Peers, func(p partition.Peer) bool { return m.IsDown(p.ID) }) {
 		return 0 // a scan of all rows would dominate the cost of a status request
 	}
 	return CountRows(m, func(row *partition.Row) bool { return isUnserved(m, l, row, q.self.ID) })
@@ -78,8 +78,8 @@ func (q *Quorum) Problem() Problem {
 
 	var holders []partition.NodeID
 	count := 0
-	for i := range m.Table {
-		if row := &m.Table[i]; isUnserved(m, nil, row, q.self.ID) {
+	for i := range m.Rows {
+		if row := &m.Rows[i]; isUnserved(m, nil, row, q.self.ID) {
 			count++
 			holders = append(holders, row.InSync...)
 		}

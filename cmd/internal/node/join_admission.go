@@ -62,7 +62,7 @@ func (a *joinAdmission) nextRequest() joinrpc.Request {
 		return req
 	}
 
-	req.Stamp = a.intent.Stamp
+	req.Timestamp = a.intent.Timestamp
 	req.ComparedAt = a.intent.ComparedAt
 	req.Peer = &partition.Peer{
 		ID: a.intent.Membership.Node, Name: a.intent.Name, Address: a.intent.Address, Level: a.level,

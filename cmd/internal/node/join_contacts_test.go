@@ -11,10 +11,10 @@ import (
 
 func TestJoinTimestampIsClampedToClusterClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := remoteCluster{Info: joinrpc.Info{Stamp: 1000}, askedAt: time.Now()}
+		c := remoteCluster{Info: joinrpc.Info{Timestamp: 1000}, askedAt: time.Now()}
 		time.Sleep(50 * time.Microsecond)
 
-		for own, want := range map[partition.Stamp]partition.Stamp{300: 1000, 1030: 1030, 1700: 1050} {
+		for own, want := range map[partition.Timestamp]partition.Timestamp{300: 1000, 1030: 1030, 1700: 1050} {
 			if got := c.joinTimestamp(own); got != want {
 				t.Errorf("with the joiner's clock at %d: got %d, want %d", own, got, want)
 			}

@@ -48,14 +48,14 @@ func (n *Node) writeMerge(ctx context.Context, op partition.Op) (partition.Outco
 }
 
 // fateOf reports whether the current cluster still has the data that partition p held at the given ring version.
-func (n *Node) fateOf(p partition.ID, since partition.Version) merger.Fate {
+func (n *Node) fateOf(p partition.ID, since partition.RingVersion) merger.Fate {
 	agreed := n.membership().Raft.Map()
 	switch {
 	case agreed == nil:
 		return merger.Undecided
-	case agreed.Table[p].ResetAt > since:
+	case agreed.Rows[p].ResetAt > since:
 		return merger.GivenUp
-	case slices.ContainsFunc(agreed.Table[p].InSync, func(id partition.NodeID) bool { return !agreed.IsSilent(id) }):
+	case slices.ContainsFunc(agreed.Rows[p].InSync, func(id partition.NodeID) bool { return !agreed.IsDown(id) }):
 		return merger.Intact
 	}
 	return merger.Undecided

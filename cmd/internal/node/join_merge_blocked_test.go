@@ -53,7 +53,7 @@ func blockMerge(t *testing.T, n *Node, key string) (resume func()) {
 	}
 
 	e := partition.Entry{Value: []byte("v"), LogRecord: partition.LogRecord{
-		ID: partition.EntryID{Term: 1, Seq: 1}, Kind: partition.EntryPut, Key: []byte(key), Stamp: 1,
+		ID: partition.EntryID{Term: 1, Seq: 1}, Kind: partition.EntryPut, Key: []byte(key), Timestamp: 1,
 	}}
 	b := n.store.NewBatch()
 	b.Append(slot, &e, e.ID.Seq)

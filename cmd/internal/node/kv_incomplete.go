@@ -85,7 +85,7 @@ func awaitImports(ctx context.Context, mbr *member.Member, except partition.Node
 
 	_, _ = mbr.Raft.WaitFor(ctx, func(m *partition.Map) bool { // the check below covers every reason to stop waiting
 		importer, isImporting := m.AwaitedImporter(except)
-		return !isImporting || m.IsSilent(importer.ID)
+		return !isImporting || m.IsDown(importer.ID)
 	})
 
 	m := mbr.Raft.Map()

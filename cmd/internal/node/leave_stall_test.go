@@ -18,7 +18,7 @@ func TestLeaveNamesDownNodesIfWholeTargetIsDown(t *testing.T) {
 			{ID: 4, Name: "e", State: partition.Down},
 			{ID: 5, Name: "d", State: partition.Down},
 		},
-		Table: []partition.Row{{Primary: 1, InSync: []partition.NodeID{1, 2, 3}, Target: []partition.NodeID{4, 5}, MinInSync: 1}},
+		Rows: []partition.Row{{Primary: 1, InSync: []partition.NodeID{1, 2, 3}, Target: []partition.NodeID{4, 5}, MinInSync: 1}},
 	}
 	if got, want := awaitedByLeave(m, 1), []string{"d", "e"}; !slices.Equal(got, want) {
 		t.Errorf("the leave waits for %q, want %q", got, want)

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/pipenet"
 )
 
-// Joiners compare their clocks with Info.Stamp, and their merges get timestamps up to it.
+// Joiners compare their clocks with Info.Timestamp, and their merges get timestamps up to it.
 func TestNodeReportsCurrentTimeBeforeItsReplicasAreOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t, pipenet.New(), "a")
@@ -21,7 +21,7 @@ func TestNodeReportsCurrentTimeBeforeItsReplicasAreOpen(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		reported := time.UnixMicro(int64(n.infoResponse(mbr).Info.Stamp))
+		reported := time.UnixMicro(int64(n.infoResponse(mbr).Info.Timestamp))
 		if wrong := time.Since(reported); wrong.Abs() > time.Minute {
 			t.Errorf("the time is wrong by %v", wrong)
 		}

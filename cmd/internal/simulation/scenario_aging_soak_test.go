@@ -159,7 +159,7 @@ func (a *aging) fillRaftState() {
 // addBackupMark does what a continuous backup does twice a day.
 func (a *aging) addBackupMark() {
 	time.Sleep(time.Millisecond) // the test tells marks apart by their times
-	now := partition.Stamp(time.Now().UnixMicro())
+	now := partition.Timestamp(time.Now().UnixMicro())
 	harness.Must(a.c.t, a.c.node("a").Membership().Raft.AddBackupMark(a.c.ctx, a.random.Uint64(), now))
 }
 
@@ -169,7 +169,7 @@ func (a *aging) withoutLastNode(f func()) {
 	heal := a.c.cutOff("c", "a", "b")
 	a.c.eventually(time.Minute, "without c", func() error {
 		m := a.c.node("a").Ring()
-		if !m.IsSilent(id) || slices.ContainsFunc(m.Table, func(r partition.Row) bool { return slices.Contains(r.InSync, id) }) {
+		if !m.IsDown(id) || slices.ContainsFunc(m.Rows, func(r partition.Row) bool { return slices.Contains(r.InSync, id) }) {
 			return errors.New("the map counts on it")
 		}
 		return nil
@@ -367,7 +367,7 @@ func (n agingNode) logs() extent {
 func (n agingNode) compactedLogs() extent {
 	return n.replicas(func(r storage.Replica, e *extent) error {
 		*e = extent{size: r.Position.Compacted.Bytes}
-		if row := n.Ring().Table[r.Partition]; len(row.InSync) < len(row.Target) {
+		if row := n.Ring().Rows[r.Partition]; len(row.InSync) < len(row.Target) {
 			e.oldest = uint64(r.Position.History().LogStart)
 		}
 		return nil

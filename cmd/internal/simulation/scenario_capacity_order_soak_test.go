@@ -46,7 +46,7 @@ func (c *cluster) expectFilled(keys []string) {
 // countInSyncOn counts the partitions that have a replica in sync on each of the nodes.
 func (c *cluster) countInSyncOn(names ...string) (count int) {
 	m := c.node("a").Ring()
-	for _, row := range m.Table {
+	for _, row := range m.Rows {
 		if !slices.ContainsFunc(names, func(name string) bool {
 			p, _ := m.PeerNamed(name)
 			return !slices.Contains(row.InSync, p.ID)

@@ -43,7 +43,7 @@ func (d *sizedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	free := size - d.foreign.Load()
 	if n := d.node(); n != nil {
 		if h := n.Membership().Host(); h != nil && h.Map() != nil {
-			for p := range h.Map().Table {
+			for p := range h.Map().Rows {
 				_, bytes := h.Usage(partition.ID(p))
 				free -= bytes
 			}

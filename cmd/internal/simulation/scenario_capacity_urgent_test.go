@@ -29,7 +29,7 @@ func (c *cluster) loseTwoOfFive(partitions int) map[string]*sizedDisk {
 	c.crash("e")
 	c.awaitStatus("for space to build a replica", "left on a, b, c, d")
 	c.eventually(time.Minute, "repaired as far as there is room", func() error {
-		if m := c.node("a").Ring(); member.CountRows(m, (*partition.Row).Settled) < len(m.Table) {
+		if m := c.node("a").Ring(); member.CountRows(m, (*partition.Row).Settled) < len(m.Rows) {
 			return errors.New("replicas move")
 		}
 		return nil

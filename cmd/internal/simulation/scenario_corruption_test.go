@@ -108,7 +108,7 @@ func TestCorruptionOfOnlyReplicaIsReported(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		readable := c.startDamaged("a", 64, 4000, 0.5)
 
-		if _, err := c.node("a").Table().List(c.ctx, partition.Listing{Bytes: 1 << 20}); !errors.Is(err, partition.ErrDamaged) {
+		if _, err := c.node("a").Table().List(c.ctx, partition.Listing{Bytes: 1 << 20}); !errors.Is(err, partition.ErrOnlyReplicaCorrupt) {
 			t.Errorf("a listing gets %v", err)
 		}
 		lost := slices.DeleteFunc(numbered("key", 64), func(key string) bool { return readable[key] != "" })

@@ -49,7 +49,7 @@ func TestNodeWithFullDiskDropsOutOfSyncAndReturns(t *testing.T) {
 		write("while it is found out")
 		id := c.node("a").Membership().Record.Node
 		c.eventually(10*time.Second, "out of the in-sync sets", func() error {
-			for p, row := range c.node("b").Ring().Table {
+			for p, row := range c.node("b").Ring().Rows {
 				if slices.Contains(row.InSync, id) {
 					return fmt.Errorf("partition %d: %+v", p, row)
 				}

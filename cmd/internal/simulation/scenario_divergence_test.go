@@ -74,7 +74,7 @@ func (ic *imageCluster) commit(via string, entries int) {
 	ctx, cancel := timeout(time.Minute)
 	defer cancel()
 	for range entries {
-		harness.Must(ic.c.t, raft.CloseStamp(ctx, raft.Map().Stamp+1))
+		harness.Must(ic.c.t, raft.CloseTimestamp(ctx, raft.Map().Timestamp+1))
 	}
 }
 

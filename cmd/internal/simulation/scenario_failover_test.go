@@ -360,7 +360,7 @@ func TestDownPeerIsReplacedAndRebalancedOnReturn(t *testing.T) {
 		}
 
 		c.eventually(time.Minute, "copied elsewhere", func() error {
-			for p, row := range c.nodes["n1"].Ring().Table {
+			for p, row := range c.nodes["n1"].Ring().Rows {
 				if len(row.InSync) != 3 || !row.Settled() {
 					return fmt.Errorf("partition %d: %+v", p, row)
 				}
@@ -384,7 +384,7 @@ func TestDownPeerIsReplacedAndRebalancedOnReturn(t *testing.T) {
 
 		id := c.peerNamed("n1", "n4").ID
 		replicas, primaries := 0, 0
-		for _, row := range c.nodes["n1"].Ring().Table {
+		for _, row := range c.nodes["n1"].Ring().Rows {
 			if slices.Contains(row.InSync, id) {
 				replicas++
 			}
@@ -411,7 +411,7 @@ func TestDownPeersAreReplacedImmediatelyIfTooFewReplicasAreInSync(t *testing.T) 
 		c.cutOff("n4", rest...)
 		c.cutOff("n5", rest...)
 		c.eventually(time.Minute, "replaced", func() error {
-			for p, row := range c.nodes["n1"].Ring().Table {
+			for p, row := range c.nodes["n1"].Ring().Rows {
 				if len(row.InSync) < row.MinInSync || row.MinInSync < 2 || !row.Settled() {
 					return fmt.Errorf("partition %d: %+v", p, row)
 				}

@@ -169,9 +169,9 @@ func (c *cluster) startOutOfSync() (older, newer string, rest, keys []string, he
 	})
 
 	m := c.node("a").Ring()
-	pair := m.Table[0].InSync
+	pair := m.Rows[0].InSync
 	for _, key := range numbered("k", 200) {
-		if slices.Equal(m.Table[partition.Of([]byte(key), len(m.Table))].InSync, pair) {
+		if slices.Equal(m.Rows[partition.Of([]byte(key), len(m.Rows))].InSync, pair) {
 			keys = append(keys, key)
 		}
 	}

@@ -40,7 +40,7 @@ func TestRequestsForMissingKeysFailUntilJoinerHasImportedItsKeys(t *testing.T) {
 		errIs(t, err, partition.ErrUnavailable)
 		_, _, err = table.Write(ctx, lock)
 		errIs(t, err, partition.ErrUnavailable)
-		_, err = table.Transact(ctx, &txn.Request{Lines: []txn.Line{{Op: lock}}})
+		_, err = table.Transact(ctx, &txn.Request{Operations: []txn.Operation{{Op: lock}}})
 		errIs(t, err, partition.ErrUnavailable)
 		_, err = table.List(ctx, partition.Listing{Bytes: 1 << 20})
 		errIs(t, err, partition.ErrUnavailable)
@@ -105,7 +105,7 @@ func (c *cluster) recoverSurvivors() (held map[string][]string, all []string) {
 	c.kill(abc...)
 	held = make(map[string][]string)
 	for _, name := range []string{"d", "e"} {
-		for p, row := range m.Table {
+		for p, row := range m.Rows {
 			if slices.Contains(row.InSync, c.node(name).Membership().Record.Node) {
 				held[name] = append(held[name], all[p])
 			}

@@ -117,7 +117,7 @@ func TestBackupStaysIncrementalWhenPrimaryChanges(t *testing.T) {
 		}
 		expectPrimary := func(name string) {
 			t.Helper()
-			if c.node(name).Ring().Table[0].Primary != c.peerNamed(name, name).ID {
+			if c.node(name).Ring().Rows[0].Primary != c.peerNamed(name, name).ID {
 				t.Fatalf("%s is not the primary", name)
 			}
 		}
@@ -324,7 +324,7 @@ func TestJournalStaysBoundedWhenBackupsStop(t *testing.T) {
 		}
 
 		mbr := c.node("a").Membership()
-		harness.Must(t, mbr.Raft.AddBackupMark(c.ctx, 1, partition.Stamp(time.Now().AddDate(0, 0, -8).UnixMicro())))
+		harness.Must(t, mbr.Raft.AddBackupMark(c.ctx, 1, partition.Timestamp(time.Now().AddDate(0, 0, -8).UnixMicro())))
 		expectJournal("eight days after the last mark", 0, 0)
 	})
 }

@@ -209,7 +209,7 @@ func TestJoinFindsConflictInRestoredKey(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		startMachines(c, dir, "a", "b")
 		c.put("a", "k", "v")
-		restore := partition.Op{Kind: partition.OpRestore, Key: []byte("k"), Value: []byte("restored"), Stamp: 1000}
+		restore := partition.Op{Kind: partition.OpRestore, Key: []byte("k"), Value: []byte("restored"), Timestamp: 1000}
 		_, _, err := c.node("b").Table().Write(context.Background(), restore)
 		harness.Must(t, err)
 		c.expectConflict("b", "a", "k")

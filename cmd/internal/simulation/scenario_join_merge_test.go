@@ -136,7 +136,7 @@ func TestMergeNeverReusesAVersion(t *testing.T) {
 		c.join("late", "ahead")
 		c.leave("ahead")
 		keys := numbered("k", 40)
-		had := make(map[string]partition.Stamp)
+		had := make(map[string]partition.Timestamp)
 		for _, key := range keys {
 			c.put("a", key, "old")
 			had[key] = c.stamp("a", key)
@@ -154,14 +154,14 @@ func TestMergeNeverReusesAVersion(t *testing.T) {
 }
 
 // stamp returns the version that a key has.
-func (c *cluster) stamp(name, key string) partition.Stamp {
+func (c *cluster) stamp(name, key string) partition.Timestamp {
 	c.t.Helper()
 	r, err := c.node(name).Table().Get(context.Background(), []byte(key), 64<<10)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	defer r.Close()
-	return r.Record.Stamp
+	return r.Record.Timestamp
 }
 
 // A node that has left and its former cluster must assign different versions, although both continue from the same
@@ -177,7 +177,7 @@ func TestNodeThatLeftNeverAssignsSameVersionAsItsFormerCluster(t *testing.T) {
 		c.leave("ahead")
 		c.leave("b")
 		for _, key := range numbered("k", 40) {
-			inCluster := make(map[partition.Stamp]bool)
+			inCluster := make(map[partition.Timestamp]bool)
 			for range 10 {
 				c.put("a", key, "of the cluster")
 				inCluster[c.stamp("a", key)] = true

@@ -223,7 +223,7 @@ func TestNodesAreNotReadyWhenNoPartitionIsAvailableDespiteQuorum(t *testing.T) {
 		c.startUnreplicated()
 		c.awaitVoters([]string{"a", "b", "c"})
 		m := c.nodes["a"].Ring()
-		holder, _ := m.Peer(m.Table[0].Primary)
+		holder, _ := m.Peer(m.Rows[0].Primary)
 		c.kill(holder.Name)
 		for _, p := range m.Peers {
 			if p.ID != holder.ID {

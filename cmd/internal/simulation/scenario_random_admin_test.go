@@ -215,7 +215,7 @@ func (w *randomAdmin) converge(name string) error {
 		return fmt.Errorf("left: %v", n.Leave(ctx, false))
 	}
 	for _, p := range m.Peers {
-		if m.IsSilent(p.ID) { // it is in another cluster
+		if m.IsDown(p.ID) { // it is in another cluster
 			_, err := n.Forget(ctx, p.ID.String(), true)
 			return fmt.Errorf("forgot %s: %v", p.Name, err)
 		}

@@ -35,13 +35,13 @@ func TestRecoveredNodeReportsMissingPartitions(t *testing.T) {
 		c.awaitQuorumLoss("n3")
 
 		var missing []partition.ID
-		for i, row := range m.Table {
+		for i, row := range m.Rows {
 			if !slices.Contains(row.InSync, self) {
 				missing = append(missing, partition.ID(i))
 			}
 		}
-		if len(missing) == 0 || len(missing) == len(m.Table) {
-			t.Fatalf("n3 lacks %d of %d partitions", len(missing), len(m.Table))
+		if len(missing) == 0 || len(missing) == len(m.Rows) {
+			t.Fatalf("n3 lacks %d of %d partitions", len(missing), len(m.Rows))
 		}
 
 		c.recover("n3", len(missing))
@@ -49,7 +49,7 @@ func TestRecoveredNodeReportsMissingPartitions(t *testing.T) {
 		c.awaitReady(c.nodes["n3"])
 		for _, k := range all {
 			want := "v"
-			if slices.Contains(missing, partition.Of([]byte(k), len(m.Table))) {
+			if slices.Contains(missing, partition.Of([]byte(k), len(m.Rows))) {
 				want = "-"
 			}
 			c.expect(k, want, "n3")
@@ -72,7 +72,7 @@ func beginJoin(t *testing.T, n *Node) {
 			Generation: s.LastGeneration, Incarnation: 1, Settings: s.Membership.Settings,
 			Node: s.Membership.Node + 1, Cluster: s.Membership.Cluster + 1,
 		}
-		s.Join = &datadir.JoinIntent{ID: joinID, Membership: record, Name: "a", Address: "a:1", Stamp: 1, Contacts: []string{"b:1"}}
+		s.Join = &datadir.JoinIntent{ID: joinID, Membership: record, Name: "a", Address: "a:1", Timestamp: 1, Contacts: []string{"b:1"}}
 	})
 	if err != nil {
 		t.Fatal(err)

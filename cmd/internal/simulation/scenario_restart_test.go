@@ -213,7 +213,7 @@ func (c *cluster) expectServed(names []string, value string, all bool) {
 
 	var wg sync.WaitGroup
 	for p, key := range c.keyOfEach() {
-		row := c.node(names[0]).Ring().Table[p]
+		row := c.node(names[0]).Ring().Rows[p]
 		here := slices.ContainsFunc(names, func(name string) bool {
 			return slices.Contains(row.InSync, c.node(name).Membership().Record.Node)
 		})

@@ -95,7 +95,7 @@ func TestRoguePeerCannotJoinWithMaxTimestamp(t *testing.T) {
 		c.start("a")
 		rogue := c.newRoguePeer("a", transport.Identity{Cluster: 1, Node: 1, Incarnation: 1, Address: "rogue:1"})
 		defer rogue.Close()
-		resp := rogue.call(joinrpc.Request{Kind: joinrpc.Add, JoinID: 7, Stamp: 1<<64 - 1, Peer: &partition.Peer{
+		resp := rogue.call(joinrpc.Request{Kind: joinrpc.Add, JoinID: 7, Timestamp: 1<<64 - 1, Peer: &partition.Peer{
 			ID: 1, Name: "rogue", Address: "rogue:1", Level: partition.NewestLevel,
 		}})
 		if resp.Result != joinrpc.Refused {

@@ -181,7 +181,7 @@ func TestNodeExitsWhenRaftFileHangs(t *testing.T) {
 		defer w.disk(w.slowNode).stall(raftFile)()
 		raft := c.node(w.healthy[0]).Membership().Raft
 
-		c.tasks.Go(func() { raft.CloseStamp(c.ctx, raft.Map().Stamp+1) })
+		c.tasks.Go(func() { raft.CloseTimestamp(c.ctx, raft.Map().Timestamp+1) })
 
 		c.expectFailure(w.slowNode, 11*time.Second, "the Raft log (raft.db)", "the disk hangs")
 	})

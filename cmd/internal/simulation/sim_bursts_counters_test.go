@@ -93,9 +93,9 @@ func (c *counters) addAt(via *directClient, key string) {
 func (c *counters) addToSeveral(r *rand.Rand) {
 	s := c.bursts
 	keys, id, start := c.randomKeys(r), fmt.Sprint(r.Uint64()), s.timeline.now()
-	var lines []txn.Line
+	var lines []txn.Operation
 	for _, key := range keys {
-		lines = append(lines, txn.Line{Op: addOne(key)})
+		lines = append(lines, txn.Operation{Op: addOne(key)})
 	}
 	if s.world.largeValues && r.IntN(2) == 0 {
 		lines = append(lines, createLarge("attachment/"+id))
@@ -106,7 +106,7 @@ func (c *counters) addToSeveral(r *rand.Rand) {
 		if via == nil || s.timeline.now()-start > bankRetryLimit {
 			break
 		}
-		resp, err := via.Transact(s.ctx, &txn.Request{Lines: slices.Clone(lines), IdempotencyKey: id})
+		resp, err := via.Transact(s.ctx, &txn.Request{Operations: slices.Clone(lines), IdempotencyKey: id})
 		if err != nil {
 			continue
 		}
@@ -130,8 +130,8 @@ var attachment = []byte(contentOf(string(make([]byte, 130<<10))))
 
 // createLarge returns a conditional put of a large value, which fails if an earlier attempt left its write behind. The
 // TTL keeps backups small.
-func createLarge(key string) txn.Line {
-	return txn.Line{Op: partition.Op{
+func createLarge(key string) txn.Operation {
+	return txn.Operation{Op: partition.Op{
 		Kind: partition.OpPut, Key: []byte(key), Value: attachment, TTL: 10 * time.Second, Condition: partition.Condition{IfAbsent: true},
 	}}
 }
@@ -145,7 +145,7 @@ func (c *counters) readSeveral(r *rand.Rand) {
 
 	var req txn.Request
 	for _, key := range keys {
-		req.Lines = append(req.Lines, txn.Line{Op: partition.Op{Key: []byte(key)}, Get: true})
+		req.Operations = append(req.Operations, txn.Operation{Op: partition.Op{Key: []byte(key)}, Get: true})
 	}
 	resp, err := via.Transact(c.bursts.ctx, &req)
 	if err != nil {

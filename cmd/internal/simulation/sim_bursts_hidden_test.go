@@ -46,7 +46,7 @@ func (s *loadBursts) watchHiddenKeys(r *rand.Rand) {
 		for s.load.sleep(attemptInterval) {
 			if via := s.client(r); via != nil {
 				_ = via.serve(s.load.ctx, func(ctx context.Context, t kv.Table) error { // fails when the node stops
-					return t.Feed(ctx, partition.Feed{Prefix: []byte(txn.HiddenPrefix[:1])}, check)
+					return t.Changefeed(ctx, partition.Changefeed{Prefix: []byte(txn.HiddenPrefix[:1])}, check)
 				})
 			}
 		}

@@ -67,7 +67,7 @@ func (c *cluster) compareReplicas(members []string) error {
 		digests[c.node(name).Membership().Record.Node] = c.digestReplicas(name)
 	}
 
-	for p, row := range ring.Table {
+	for p, row := range ring.Rows {
 		for _, id := range row.InSync {
 			if digests[id][partition.ID(p)] != digests[row.Primary][partition.ID(p)] {
 				return fmt.Errorf("partition %d differs between %v and its primary %v", p, id, row.Primary)
@@ -91,7 +91,7 @@ func (c *cluster) digestReplicas(name string) map[partition.ID]uint64 {
 		for _, key := range keys {
 			rec, _, closer, err := store.Get(r.Slot, key, math.MaxInt)
 			harness.Must(c.t, err)
-			digests[r.Partition] += xxhash.Sum64(fmt.Appendf(nil, "%q %d %d %t %s", key, rec.Stamp, rec.Expires, rec.Tombstone, rec.Value))
+			digests[r.Partition] += xxhash.Sum64(fmt.Appendf(nil, "%q %d %d %t %s", key, rec.Timestamp, rec.Expires, rec.Tombstone, rec.Value))
 			closer.Close()
 		}
 	}

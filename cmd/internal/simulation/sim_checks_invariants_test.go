@@ -45,7 +45,7 @@ type loneReplica struct {
 }
 
 func rowOf(m *partition.Map, key string) partition.Row {
-	return m.Table[partition.Of([]byte(key), len(m.Table))]
+	return m.Rows[partition.Of([]byte(key), len(m.Rows))]
 }
 
 // startInvariants watches every node's partition map until the workload halts.
@@ -83,8 +83,8 @@ func (v *invariants) seeMap(m *partition.Map) (isDone bool) {
 		return false
 	}
 
-	for p, row := range m.Table {
-		before := v.latest.Table[p]
+	for p, row := range m.Rows {
+		before := v.latest.Rows[p]
 		if len(row.InSync) == 1 && len(before.InSync) > 1 && len(row.Target) > 2 {
 			v.noteLoneLocked(before, row)
 		}
@@ -188,8 +188,8 @@ func checkStore(n *Node, m *partition.Map, sums map[string]int) error {
 	}
 
 	for key, want := range sums {
-		p := partition.Of([]byte(key), len(m.Table))
-		if !slices.Contains(m.Table[p].InSync, record.Node) {
+		p := partition.Of([]byte(key), len(m.Rows))
+		if !slices.Contains(m.Rows[p].InSync, record.Node) {
 			continue
 		}
 		i := slices.IndexFunc(replicas, func(r storage.Replica) bool { return r.Partition == p })

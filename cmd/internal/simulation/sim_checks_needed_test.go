@@ -31,7 +31,7 @@ func (h mapHistory) dependsOn(p int, i *incident, needs dependency) bool {
 			continue
 		}
 
-		rows := m.Table
+		rows := m.Rows
 		if p != anyPartition {
 			rows = rows[p : p+1]
 		}
@@ -53,7 +53,7 @@ func isOnlyReplica(m *partition.Map, row *partition.Row, node partition.NodeID) 
 // as long as it is up, however slow or full it is. See failure_domains.go in package replica.
 func isOnlyOneInSecondZone(m *partition.Map, row *partition.Row, node partition.NodeID) bool {
 	// The primary can replace the node with another replica of the target, but not with one that is down or leaving.
-	others := slices.DeleteFunc(slices.Clone(row.Target), func(id partition.NodeID) bool { return id == node || m.IsSilent(id) })
+	others := slices.DeleteFunc(slices.Clone(row.Target), func(id partition.NodeID) bool { return id == node || m.IsDown(id) })
 	return slices.Contains(row.InSync, node) && countZones(m, row.InSync) > 1 && countZones(m, others) < 2
 }
 
@@ -67,7 +67,7 @@ func TestFullDiskExcusesOnlyPartitionsThatNeedItsZone(t *testing.T) {
 		m.Peers = append(m.Peers, partition.Peer{ID: partition.NodeID(i + 1), Name: name, Zone: []string{"x", "y"}[i%2]})
 	}
 	for _, replicas := range [][]partition.NodeID{{1, 2, 3}, {1, 2, 4}} {
-		m.Table = append(m.Table, partition.Row{InSync: replicas, Target: replicas})
+		m.Rows = append(m.Rows, partition.Row{InSync: replicas, Target: replicas})
 	}
 
 	for full, isExcused := range map[string][]bool{"n1": {false, true}, "n2": {true, false}, "n3": {false, false}} {

@@ -54,7 +54,7 @@ func (f *faults) failReads(r *rand.Rand) {
 func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
 	defer f.timeline.begin(incident{what: "reads failed", nodes: []string{name}, effect: disturbs, mayLoseData: true})()
 	store := f.c.node(name).Store()
-	before := store.Damage().Files
+	before := store.Corruption().Files
 
 	// The extra second lets retried reads succeed before another read fault can begin.
 	ctx, cancel := timeout(length + time.Second)
@@ -63,7 +63,7 @@ func (f *faults) failReadsDuringScrub(name string, length time.Duration) {
 	_ = store.Scrub(func(int) error { return ctx.Err() }) // the scrub need not finish
 	<-ctx.Done()
 
-	if store.Damage().Files > before {
+	if store.Corruption().Files > before {
 		f.c.t.Errorf("%s takes read errors of %v for damage", name, length)
 	}
 }
@@ -125,7 +125,7 @@ func (f *faults) awaitRedundancy(name string) {
 		if n.Ready() != nil || len(n.Membership().Raft.Status().Voters) < f.world.nodes {
 			return false
 		}
-		for _, row := range n.Ring().Table {
+		for _, row := range n.Ring().Rows {
 			if len(row.InSync) < 2 {
 				return false
 			}
@@ -168,10 +168,10 @@ func (f *faults) supervise(name string, d time.Duration) {
 // irreparableCorruption returns an error if the node keeps serving with corruption that it cannot repair.
 func irreparableCorruption(n *Node) error {
 	h := n.Membership().Host()
-	if h == nil || h.Status().Damage.BlocksWrites { // a node that cannot write must exit by itself
+	if h == nil || h.Status().Corruption.BlocksWrites { // a node that cannot write must exit by itself
 		return nil
 	}
-	return diagnosis.WithDataRemedy(h.Status().Damage.Err) // with the advice that a failed start adds
+	return diagnosis.WithDataRemedy(h.Status().Corruption.Err) // with the advice that a failed start adds
 }
 
 // superviseScrub waits for the startup scrub. For a large store, it waits only long enough for raft.db to be checked.

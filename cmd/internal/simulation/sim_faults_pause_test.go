@@ -125,7 +125,7 @@ func (c *cluster) pauseWithAddInBacklog(victim, other, counter string, failedOve
 	defer c.holdClockBack(victim)()
 	heal := c.net.partition(victim+":1", "")
 	c.eventually(time.Minute, "failed over", func() error {
-		if slices.ContainsFunc(c.node(other).Ring().Table, func(row partition.Row) bool { return slices.Contains(row.InSync, id) }) {
+		if slices.ContainsFunc(c.node(other).Ring().Rows, func(row partition.Row) bool { return slices.Contains(row.InSync, id) }) {
 			return fmt.Errorf("%s is still in sync", victim)
 		}
 		if status := add.sendTo(c, other); status != http.StatusOK {

@@ -104,7 +104,7 @@ func (f *faults) awaitMove() (name string) {
 			isMoving := func(row partition.Row) bool {
 				return slices.Contains(row.InSync, p.ID) && !slices.Contains(row.Target, p.ID)
 			}
-			if slices.Contains(f.machines.names, p.Name) && !f.machines.isReserved(p.Name) && slices.ContainsFunc(m.Table, isMoving) {
+			if slices.Contains(f.machines.names, p.Name) && !f.machines.isReserved(p.Name) && slices.ContainsFunc(m.Rows, isMoving) {
 				return p.Name
 			}
 		}

@@ -131,7 +131,7 @@ func (o *observer) pollStatus(r *rand.Rand) {
 		}
 
 		sample := statusSample{at: o.timeline.now()}
-		for _, row := range n.Ring().Table {
+		for _, row := range n.Ring().Rows {
 			sample.epochs += row.Epoch
 		}
 		resp, _ := o.w.c.client(n.Name()).DoContext(o.w.ctx, "GET", "/dht/status", nil, "Accept", "application/json")

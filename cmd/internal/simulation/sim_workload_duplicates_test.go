@@ -80,9 +80,9 @@ func (d *duplicates) transact(r *rand.Rand) {
 		r := fork(r)
 		all.Go(func() {
 			time.Sleep(between(r, spread/2, 3*spread/2))
-			bystander := txn.Line{Op: addOne(fmt.Sprint("duplicated/", id, "/bystander", i))}
+			bystander := txn.Operation{Op: addOne(fmt.Sprint("duplicated/", id, "/bystander", i))}
 			if via := d.bursts.client(r); via != nil {
-				_, _ = via.Transact(d.bursts.ctx, &txn.Request{Lines: []txn.Line{{Op: partition.Op{Key: []byte(slices.Min(keys))}}, bystander}})
+				_, _ = via.Transact(d.bursts.ctx, &txn.Request{Operations: []txn.Operation{{Op: partition.Op{Key: []byte(slices.Min(keys))}}, bystander}})
 			}
 		})
 	}
@@ -100,10 +100,10 @@ func (d *duplicates) sendCopy(r *rand.Rand, one *duplicated, wrap func(txn.Clust
 		return partition.ErrUnavailable
 	}
 
-	gate := txn.Line{Op: partition.Op{Key: []byte(one.gate), Condition: partition.Condition{IfPresent: true}}}
-	req := &txn.Request{Lines: []txn.Line{gate}, IdempotencyKey: one.id}
+	gate := txn.Operation{Op: partition.Op{Key: []byte(one.gate), Condition: partition.Condition{IfPresent: true}}}
+	req := &txn.Request{Operations: []txn.Operation{gate}, IdempotencyKey: one.id}
 	for _, key := range one.counters {
-		req.Lines = append(req.Lines, txn.Line{Op: addOne(key)})
+		req.Operations = append(req.Operations, txn.Operation{Op: addOne(key)})
 	}
 	return via.withSession(d.bursts, func(session txn.Cluster) error {
 		resp, err := txn.Execute(wrap(session), req)

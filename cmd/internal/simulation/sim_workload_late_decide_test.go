@@ -47,7 +47,7 @@ func startLateDecides(bursts *loadBursts) *lateDecides {
 func (l *lateDecides) transact(r *rand.Rand) {
 	id := fmt.Sprint(r.Uint64())
 	one := lateTxn{low: "late/a/" + id, high: "late/b/" + id}
-	req := &txn.Request{Lines: []txn.Line{{Op: addOne(one.low)}, {Op: addOne(one.high)}}, IdempotencyKey: oneOf(r, id, "")}
+	req := &txn.Request{Operations: []txn.Operation{{Op: addOne(one.low)}, {Op: addOne(one.high)}}, IdempotencyKey: oneOf(r, id, "")}
 	delay := oneOf(r, 0, time.Second, 5*time.Second, 15*time.Second, txn.Timeout+time.Second)
 
 	via := l.bursts.client(r)

@@ -42,7 +42,7 @@ func (ws *watchers) putInSlowTxn(key string, pause time.Duration, r *rand.Rand) 
 
 	value := fmt.Sprint(r.Uint64())
 	ws.edit(key, func(k *watchedKey) { k.inDoubt = value })
-	req := &txn.Request{Lines: []txn.Line{
+	req := &txn.Request{Operations: []txn.Operation{
 		{Op: partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(contentOf(value))}},
 		{Op: addOne("anchor of watched keys")},
 	}}
@@ -57,7 +57,9 @@ func (ws *watchers) putInSlowTxn(key string, pause time.Duration, r *rand.Rand) 
 	}
 
 	resolvedBy := ws.timestampAfter(key, r)
-	ws.edit(key, func(k *watchedKey) { k.values[resp.Results[0].Stamp], k.inDoubt, k.resolvedBy = value, "", resolvedBy })
+	ws.edit(key, func(k *watchedKey) {
+		k.values[resp.Results[0].Timestamp], k.inDoubt, k.resolvedBy = value, "", resolvedBy
+	})
 }
 
 // slowSession is a txn.Cluster that pauses before each Decide.

@@ -15,18 +15,18 @@ import (
 )
 
 // endOfTime is a checkpoint that covers all writes.
-const endOfTime = partition.Stamp(math.MaxUint64)
+const endOfTime = partition.Timestamp(math.MaxUint64)
 
 // watchedKey records the responses received by a key's only writer. The key is not reused after a delete or a write
 // with an unknown outcome, so its versions order its states.
 type watchedKey struct {
-	values     map[partition.Stamp]string // acknowledged values, by version
-	inDoubt    string                     // value of the last put while it is unacknowledged
-	deleteSent time.Duration              // when the delete was sent; 0 if it was not
-	deletedBy  partition.Stamp            // upper bound on the acknowledged delete's timestamp; 0 if there is none
+	values     map[partition.Timestamp]string // acknowledged values, by version
+	inDoubt    string                         // value of the last put while it is unacknowledged
+	deleteSent time.Duration                  // when the delete was sent; 0 if it was not
+	deletedBy  partition.Timestamp            // upper bound on the acknowledged delete's timestamp; 0 if there is none
 	// resolvedBy is set only for a put in a transaction. Such a put has the version of its intent (provisional write),
 	// but its event is required only at checkpoints from resolvedBy on.
-	resolvedBy partition.Stamp
+	resolvedBy partition.Timestamp
 }
 
 // replay applies a watcher's events to a cache, and compares the cache with the model at each checkpoint and at the
@@ -34,7 +34,7 @@ type watchedKey struct {
 func replay(log *watchLog, model map[string]*watchedKey, partitions int, end time.Duration) (checkpoints int, _ error) {
 	cache := &watchCache{
 		model: model, prefix: log.prefix, partitions: partitions,
-		versions: make(map[string]partition.Stamp), isStale: make(map[string]bool),
+		versions: make(map[string]partition.Timestamp), isStale: make(map[string]bool),
 	}
 	for _, e := range log.events {
 		if err := cache.apply(e); err != nil {
@@ -61,15 +61,15 @@ type watchCache struct {
 	prefix     string
 	partitions int
 
-	versions   map[string]partition.Stamp // endOfTime for a deleted key, because no put may follow
-	isStale    map[string]bool            // keys not yet resent after a reset
-	checkpoint partition.Stamp            // latest checkpoint received
+	versions   map[string]partition.Timestamp // endOfTime for a deleted key, because no put may follow
+	isStale    map[string]bool                // keys not yet resent after a reset
+	checkpoint partition.Timestamp            // latest checkpoint received
 }
 
 func (c *watchCache) apply(e watchEvent) error {
 	switch e.Kind {
 	case record.EventPut:
-		return c.put(e.Key, partition.Stamp(e.Version), string(e.Value))
+		return c.put(e.Key, partition.Timestamp(e.Version), string(e.Value))
 	case record.EventDelete:
 		return c.remove(e.Key, e.at)
 	case record.EventReset:
@@ -84,7 +84,7 @@ func (c *watchCache) apply(e watchEvent) error {
 	return nil
 }
 
-func (c *watchCache) put(key string, version partition.Stamp, value string) error {
+func (c *watchCache) put(key string, version partition.Timestamp, value string) error {
 	k := c.model[key]
 	if k == nil || !strings.HasPrefix(key, c.prefix) {
 		return fmt.Errorf("got %s, which nobody has written under %s", key, c.prefix)
@@ -122,13 +122,13 @@ func (c *watchCache) sync(id string, at time.Duration) error {
 		}
 	}
 
-	c.checkpoint = checkpoint.Stamp
-	return c.compare(checkpoint.Stamp, at)
+	c.checkpoint = checkpoint.Timestamp
+	return c.compare(checkpoint.Timestamp, at)
 }
 
 // firstVersion returns the lowest acknowledged version under the prefix, or 1 if there is none.
-func (c *watchCache) firstVersion() partition.Stamp {
-	var versions []partition.Stamp
+func (c *watchCache) firstVersion() partition.Timestamp {
+	var versions []partition.Timestamp
 	for key, k := range c.model {
 		if strings.HasPrefix(key, c.prefix) {
 			versions = slices.AppendSeq(versions, maps.Keys(k.values))
@@ -141,7 +141,7 @@ func (c *watchCache) firstVersion() partition.Stamp {
 }
 
 // compare checks that the cache has each acknowledged change up to a timestamp, or a later state.
-func (c *watchCache) compare(upTo partition.Stamp, at time.Duration) error {
+func (c *watchCache) compare(upTo partition.Timestamp, at time.Duration) error {
 	for key, k := range c.model {
 		got := c.versions[key]
 		mayHaveComeAndGone := got == 0 && k.deleteSent != 0 && k.deleteSent <= at
@@ -149,7 +149,7 @@ func (c *watchCache) compare(upTo partition.Stamp, at time.Duration) error {
 			continue
 		}
 
-		var want partition.Stamp
+		var want partition.Timestamp
 		for version := range k.values {
 			if max(version, k.resolvedBy) <= upTo {
 				want = max(want, version)
@@ -165,7 +165,7 @@ func (c *watchCache) compare(upTo partition.Stamp, at time.Duration) error {
 	return nil
 }
 
-func describeVersion(version partition.Stamp) string {
+func describeVersion(version partition.Timestamp) string {
 	switch version {
 	case 0:
 		return "no event"
@@ -186,15 +186,15 @@ func TestWatchModelDetectsViolations(t *testing.T) {
 		e.Key = key
 		return e
 	}
-	synced := func(upTo partition.Stamp) record.Event {
-		return record.Event{Kind: record.EventSynced, ID: partition.Checkpoint{Cluster: 1, Stamp: upTo}.String()}
+	synced := func(upTo partition.Timestamp) record.Event {
+		return record.Event{Kind: record.EventSynced, ID: partition.Checkpoint{Cluster: 1, Timestamp: upTo}.String()}
 	}
 	reset := record.Event{Kind: record.EventReset, Partition: -1}
 
 	model := map[string]*watchedKey{
-		"a/kept":    {values: map[partition.Stamp]string{10: "old", 20: "new"}, inDoubt: "perhaps"},
-		"a/deleted": {values: map[partition.Stamp]string{11: "v"}, deleteSent: time.Second, deletedBy: 30},
-		"b/deleted": {values: map[partition.Stamp]string{12: "v"}, deleteSent: time.Second, deletedBy: 30},
+		"a/kept":    {values: map[partition.Timestamp]string{10: "old", 20: "new"}, inDoubt: "perhaps"},
+		"a/deleted": {values: map[partition.Timestamp]string{11: "v"}, deleteSent: time.Second, deletedBy: 30},
+		"b/deleted": {values: map[partition.Timestamp]string{12: "v"}, deleteSent: time.Second, deletedBy: 30},
 	}
 	latest, doomed := put("a/kept", 20, "new"), put("a/deleted", 11, "v")
 
@@ -230,10 +230,10 @@ func TestWatchModelDetectsViolations(t *testing.T) {
 }
 
 func TestWatchCheckerReportsMissingEventOfResolvedTransaction(t *testing.T) {
-	model := map[string]*watchedKey{"k": {values: map[partition.Stamp]string{10: "v"}, resolvedBy: 30}}
+	model := map[string]*watchedKey{"k": {values: map[partition.Timestamp]string{10: "v"}, resolvedBy: 30}}
 	cache := &watchCache{model: model}
 
-	for checkpoint, isDue := range map[partition.Stamp]bool{29: false, 30: true} {
+	for checkpoint, isDue := range map[partition.Timestamp]bool{29: false, 30: true} {
 		if err := cache.compare(checkpoint, time.Minute); (err != nil) != isDue {
 			t.Errorf("without an event at checkpoint %d: got %v, want a violation: %v", checkpoint, err, isDue)
 		}

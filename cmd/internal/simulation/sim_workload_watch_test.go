@@ -126,16 +126,16 @@ func (ws *watchers) raceNewWatchers(r *rand.Rand) {
 	}
 }
 
-func (ws *watchers) watchBriefly(via *directClient, since partition.Stamp, length time.Duration) {
+func (ws *watchers) watchBriefly(via *directClient, since partition.Timestamp, length time.Duration) {
 	if via == nil {
 		return
 	}
 
 	ctx, cancel := context.WithTimeout(ws.bursts.ctx, length)
 	defer cancel()
-	feed := partition.Feed{Prefix: []byte(watchedPrefix), FromNow: true, Since: partition.Checkpoint{Stamp: since}}
+	feed := partition.Changefeed{Prefix: []byte(watchedPrefix), FromNow: true, Since: partition.Checkpoint{Timestamp: since}}
 	_ = via.serve(ctx, func(ctx context.Context, t kv.Table) error { // a timeout error is expected
-		return t.Feed(ctx, feed, func([]partition.Event) error { return nil })
+		return t.Changefeed(ctx, feed, func([]partition.Event) error { return nil })
 	})
 }
 
@@ -163,7 +163,7 @@ func (ws *watchers) delete(key string, r *rand.Rand) {
 
 // timestampAfter returns a timestamp later than all changes to key so far, by writing another key in the same partition. It
 // returns endOfTime if that write fails.
-func (ws *watchers) timestampAfter(key string, r *rand.Rand) partition.Stamp {
+func (ws *watchers) timestampAfter(key string, r *rand.Rand) partition.Timestamp {
 	partitions := ws.bursts.load.c.partitions
 	neighbor := "unseen/"
 	for i := 0; partition.Of([]byte(neighbor), partitions) != partition.Of([]byte(key), partitions); i++ {
@@ -177,13 +177,13 @@ func (ws *watchers) timestampAfter(key string, r *rand.Rand) partition.Stamp {
 	return stamp
 }
 
-func (ws *watchers) send(r *rand.Rand, op partition.Op) (_ partition.Stamp, isAcknowledged bool) {
+func (ws *watchers) send(r *rand.Rand, op partition.Op) (_ partition.Timestamp, isAcknowledged bool) {
 	via := ws.bursts.client(r)
 	if via == nil || ws.bursts.load.ctx.Err() != nil {
 		return 0, false
 	}
 	out, _, err := via.Write(ws.bursts.ctx, op)
-	return out.Stamp, err == nil
+	return out.Timestamp, err == nil
 }
 
 // edit modifies a key's entry in the model, creating the entry if necessary.
@@ -191,7 +191,7 @@ func (ws *watchers) edit(key string, change func(*watchedKey)) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if ws.model[key] == nil {
-		ws.model[key] = &watchedKey{values: make(map[partition.Stamp]string)}
+		ws.model[key] = &watchedKey{values: make(map[partition.Timestamp]string)}
 	}
 	change(ws.model[key])
 }

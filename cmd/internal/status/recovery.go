@@ -9,9 +9,9 @@ type Recovery struct {
 	Peers   []partition.Peer    `json:"peers"`   // including this node, unless it was removed
 	// Version is the node's newest ring version. RaftTerm and RaftIndex identify its last Raft entry. The node with the
 	// highest term, and then index, has the newest state.
-	Version   partition.Version `json:"version"`
-	RaftTerm  uint64            `json:"raft_term"`
-	RaftIndex uint64            `json:"raft_index"`
+	Version   partition.RingVersion `json:"version"`
+	RaftTerm  uint64                `json:"raft_term"`
+	RaftIndex uint64                `json:"raft_index"`
 
 	Partitions int `json:"partitions"`
 	// Missing lists the partitions for which the node has no replica or an incomplete one, and so keeps nothing.

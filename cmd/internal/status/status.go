@@ -11,33 +11,33 @@ import (
 
 // Status is the body of /dht/status. The responding node builds it from the map and from the reports of all nodes.
 type Status struct {
-	Cluster     partition.ClusterID `json:"cluster"`
-	Name        string              `json:"name,omitempty"` // the cluster's name
-	AnsweredBy  string              `json:"answered_by"`    // the node whose view this is
-	Version     partition.Version   `json:"version"`
-	Level       partition.Level     `json:"level"`
-	Health      Health              `json:"health"`
-	Summary     string              `json:"summary"`         // which keys can be read and written
-	Reasons     []string            `json:"reasons"`         // why the cluster is not healthy, with advice; worst first
-	Notes       []string            `json:"notes,omitempty"` // risks that are not failures
-	SlowNodes   []SlowNode          `json:"sick,omitempty"`
-	Differences []Difference        `json:"differences,omitempty"` // in-sync replicas whose data differs; does not affect Health
-	Diverged    []DivergedNode      `json:"diverged,omitempty"`
-	Settled     bool                `json:"settled"` // all replicas are in sync, and on their targets
-	Partitions  int                 `json:"partitions"`
-	Replicas    int                 `json:"replicas"`                // the replication factor
-	Unserved    int                 `json:"unserved"`                // partitions that wait for nodes which are down
-	Lacking     map[int]int         `json:"lacking"`                 // number of partitions by number of missing replicas
-	NoRoom      int                 `json:"no_room,omitempty"`       // partitions for which a replica waits for space
-	NoRoomBytes int64               `json:"no_room_bytes,omitempty"` // estimated additional bytes needed for all replicas
-	Shortfalls  []Shortfall         `json:"shortfalls,omitempty"`    // nodes and zones whose replicas would not fit elsewhere
-	Keys        *int64              `json:"keys,omitempty"`          // estimated number of keys in the cluster
-	Replicating *Replicating        `json:"copying,omitempty"`
-	Backup      *Backup             `json:"backup,omitempty"` // absent if the cluster expects none
-	Usage       kv.Usage            `json:"usage"`            // summed over all nodes
-	Events      []Event             `json:"events,omitempty"` // membership events, oldest first
-	Nodes       []NodeStatus        `json:"nodes"`            // sorted by name
-	Latencies   []float64           `json:"latencies"`        // the bucket bounds of the latency histograms, in seconds
+	Cluster     partition.ClusterID   `json:"cluster"`
+	Name        string                `json:"name,omitempty"` // the cluster's name
+	AnsweredBy  string                `json:"answered_by"`    // the node whose view this is
+	Version     partition.RingVersion `json:"version"`
+	Level       partition.Level       `json:"level"`
+	Health      Health                `json:"health"`
+	Summary     string                `json:"summary"`         // which keys can be read and written
+	Reasons     []string              `json:"reasons"`         // why the cluster is not healthy, with advice; worst first
+	Notes       []string              `json:"notes,omitempty"` // risks that are not failures
+	SlowNodes   []SlowNode            `json:"sick,omitempty"`
+	Differences []Difference          `json:"differences,omitempty"` // in-sync replicas whose data differs; does not affect Health
+	Diverged    []DivergedNode        `json:"diverged,omitempty"`
+	Settled     bool                  `json:"settled"` // all replicas are in sync, and on their targets
+	Partitions  int                   `json:"partitions"`
+	Replicas    int                   `json:"replicas"`                // the replication factor
+	Unserved    int                   `json:"unserved"`                // partitions that wait for nodes which are down
+	Lacking     map[int]int           `json:"lacking"`                 // number of partitions by number of missing replicas
+	NoRoom      int                   `json:"no_room,omitempty"`       // partitions for which a replica waits for space
+	NoRoomBytes int64                 `json:"no_room_bytes,omitempty"` // estimated additional bytes needed for all replicas
+	Shortfalls  []Shortfall           `json:"shortfalls,omitempty"`    // nodes and zones whose replicas would not fit elsewhere
+	Keys        *int64                `json:"keys,omitempty"`          // estimated number of keys in the cluster
+	Replicating *Replicating          `json:"copying,omitempty"`
+	Backup      *Backup               `json:"backup,omitempty"` // absent if the cluster expects none
+	Usage       kv.Usage              `json:"usage"`            // summed over all nodes
+	Events      []Event               `json:"events,omitempty"` // membership events, oldest first
+	Nodes       []NodeStatus          `json:"nodes"`            // sorted by name
+	Latencies   []float64             `json:"latencies"`        // the bucket bounds of the latency histograms, in seconds
 
 	// DifferingSettings lists the settings in which responding nodes differ. It does not affect Health.
 	DifferingSettings []SettingGroups `json:"differing_settings,omitempty"`
@@ -113,13 +113,13 @@ type Repository struct {
 
 // Event is something that has happened to a peer. An fsm.Event converts to it.
 type Event struct {
-	Version partition.Version `json:"version"`
-	At      time.Time         `json:"at"`
-	ID      partition.NodeID  `json:"id"`
-	Name    string            `json:"name"`
-	Address string            `json:"address"`
-	What    string            `json:"what"`
-	By      string            `json:"by,omitempty"`
+	Version partition.RingVersion `json:"version"`
+	At      time.Time             `json:"at"`
+	ID      partition.NodeID      `json:"id"`
+	Name    string                `json:"name"`
+	Address string                `json:"address"`
+	What    string                `json:"what"`
+	By      string                `json:"by,omitempty"`
 }
 
 // NodeStatus combines what the map has on one node with the node's own report.

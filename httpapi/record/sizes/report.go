@@ -1,5 +1,4 @@
-// Package sizes totals keys and bytes by folder, and defines the response format of GET /db?sizes. It is not a public
-// API, and any release may change it.
+// Package sizes totals keys and bytes by folder, and defines the response format of GET /db?sizes.
 package sizes
 
 import (

@@ -58,7 +58,7 @@ func (n *memoryNode) write(count, size int, slots ...storage.Slot) {
 
 func (n *memoryNode) admitsNewReplica(bytes int) bool {
 	row := partition.Row{Primary: 2, InSync: []partition.NodeID{2}, MinInSync: 1}
-	return n.Admits(1)(&partition.Map{Level: partition.NewestLevel, Table: []partition.Row{row}}, 0, bytes)
+	return n.Admits(1)(&partition.Map{Level: partition.NewestLevel, Rows: []partition.Row{row}}, 0, bytes)
 }
 
 func TestFreedMemoryIsAvailableForNewReplicas(t *testing.T) {

@@ -67,7 +67,7 @@ func readyPeersOf(m *partition.Map, self partition.NodeID, reports map[partition
 
 // isBehind reports whether any of a node's target replicas is not in sync.
 func isBehind(m *partition.Map, node partition.NodeID) bool {
-	return slices.ContainsFunc(m.Table, func(row partition.Row) bool {
+	return slices.ContainsFunc(m.Rows, func(row partition.Row) bool {
 		return slices.Contains(row.Target, node) && !slices.Contains(row.InSync, node)
 	})
 }

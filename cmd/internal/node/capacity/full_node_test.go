@@ -24,7 +24,7 @@ func TestFullNodeStaysReadyUnlessPeerCanServeClientsBetter(t *testing.T) {
 		"restarted, and in sync":               {full, ids{self, other}, false, false},
 		"restarted, and both are just as late": {full, ids{3}, false, false},
 	} {
-		m := &partition.Map{Table: []partition.Row{{InSync: c.inSync, Target: ids{self, other, 3}}}}
+		m := &partition.Map{Rows: []partition.Row{{InSync: c.inSync, Target: ids{self, other, 3}}}}
 		peers := readyPeersOf(m, self, map[partition.NodeID]*status.NodeReport{other: c.other})
 		if got := peers.areBetterOff(c.caughtUp); got != c.yields {
 			t.Errorf("%s: the node yields: %t, want %t", what, got, c.yields)

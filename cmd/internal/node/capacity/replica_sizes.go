@@ -37,7 +37,7 @@ type sizeCache struct {
 	next   int           // the partition at which the next refresh starts
 	readAt time.Time     // when a refresh last reached the final partition
 	// version is the map's version when the latest refresh began. A newer map may list a replica as in sync that was empty then.
-	version partition.Version
+	version partition.RingVersion
 }
 
 // get returns the sizes by partition. m is the host's map.
@@ -47,7 +47,7 @@ func (c *sizeCache) get(h *host.Host, m *partition.Map, self partition.NodeID) [
 
 	if c.host != h {
 		c.host = h
-		c.sizes = make([]replicaSize, len(m.Table))
+		c.sizes = make([]replicaSize, len(m.Rows))
 		c.next = 0
 		c.readAt = time.Time{}
 	}
@@ -60,7 +60,7 @@ func (c *sizeCache) get(h *host.Host, m *partition.Map, self partition.NodeID) [
 	for start := time.Now(); c.next < len(c.sizes); c.next++ {
 		if time.Since(start) > sizesTimeout {
 			if c.readAt.IsZero() {
-				extrapolate(c.sizes, c.next, m.Table, self)
+				extrapolate(c.sizes, c.next, m.Rows, self)
 			}
 			return c.sizes
 		}
@@ -113,7 +113,7 @@ type replicaUsage struct {
 func (mgr *Manager) measureReplicas(h *host.Host, m *partition.Map, self partition.NodeID) (usage replicaUsage) {
 	var all, inSync, placed, largest int64
 	for p, size := range mgr.sizes.get(h, m, self) {
-		row := &m.Table[p]
+		row := &m.Rows[p]
 		bytes := size.footprint()
 		all += bytes
 		largest = max(largest, bytes)

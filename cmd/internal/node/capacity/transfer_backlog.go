@@ -62,7 +62,7 @@ func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time
 	for r, was := range last {
 		if is, waits := left[r]; waits {
 			bm.done += was - is
-		} else if slices.Contains(m.Table[r.partition].InSync, r.node) {
+		} else if slices.Contains(m.Rows[r.partition].InSync, r.node) {
 			bm.done += was + workPerReplica
 		}
 	}
@@ -99,10 +99,10 @@ func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time
 // sizes from the store, because some entries of sizeCache may predate the data.
 func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsentBytes {
 	left := make(unsentBytes)
-	for p := range m.Table {
-		if row := &m.Table[p]; row.Primary == self {
+	for p := range m.Rows {
+		if row := &m.Rows[p]; row.Primary == self {
 			for _, id := range row.Target {
-				if !slices.Contains(row.InSync, id) && !m.IsSilent(id) {
+				if !slices.Contains(row.InSync, id) && !m.IsDown(id) {
 					keys, bytes := h.Usage(partition.ID(p))
 					left[replicaKey{partition.ID(p), id}] = replicaSize{keys, bytes}.footprint()
 				}
@@ -114,7 +114,7 @@ func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsentBytes
 	}
 
 	for _, t := range h.Status().Transfers {
-		for _, id := range m.Table[t.Partition].Target {
+		for _, id := range m.Rows[t.Partition].Target {
 			r := replicaKey{t.Partition, id}
 			if to, _ := m.Peer(id); to.Name == t.To && left[r] > 0 {
 				left[r] = max(left[r]-t.Bytes, 0)
@@ -166,7 +166,7 @@ func SumBacklogs(v health.View, reports map[partition.NodeID]*status.NodeReport)
 
 // isAnyNodeWaiting reports whether a node that has sent a report lacks a replica that it should have.
 func isAnyNodeWaiting(m *partition.Map, reports map[partition.NodeID]*status.NodeReport) bool {
-	for _, row := range m.Table {
+	for _, row := range m.Rows {
 		for _, id := range row.Target {
 			if reports[id] != nil && !slices.Contains(row.InSync, id) {
 				return true

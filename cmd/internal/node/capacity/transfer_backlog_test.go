@@ -15,7 +15,7 @@ func replicatingAfter(seconds int, megabytesLeft func(second int) int) *status.R
 	report := new(status.ReplicaReport)
 	m := &partition.Map{
 		Peers: []partition.Peer{{ID: 1}, {ID: 2}},
-		Table: []partition.Row{{Primary: 1, InSync: []partition.NodeID{1}, Target: []partition.NodeID{1, 2}}},
+		Rows:  []partition.Row{{Primary: 1, InSync: []partition.NodeID{1}, Target: []partition.NodeID{1, 2}}},
 	}
 	for second := range seconds + 1 {
 		report.Backlog = meter.observe(unsentBytes{{0, 2}: int64(megabytesLeft(second)) * 1e6}, m, time.Unix(int64(second), 0))
@@ -45,7 +45,7 @@ func TestTimeLeftIsEstimatedFromRecentTransferRate(t *testing.T) {
 
 func TestChangeOfPrimaryDoesNotCountAsTransferProgress(t *testing.T) {
 	var meter backlogMeter
-	m := &partition.Map{Table: []partition.Row{{InSync: []partition.NodeID{1, 2}}, {}, {}, {}}}
+	m := &partition.Map{Rows: []partition.Row{{InSync: []partition.NodeID{1, 2}}, {}, {}, {}}}
 	meter.observe(unsentBytes{{0, 2}: 100 - workPerReplica, {1, 2}: 1000, {2, 2}: 5000}, m, time.Unix(0, 0))
 	// Partition 0 is now in sync, 2 was handed to another primary, and 3 was handed to this node.
 	got := meter.observe(unsentBytes{{1, 2}: 900, {3, 2}: 300}, m, time.Unix(10, 0))
@@ -60,7 +60,7 @@ func TestPrimaryThatWaitsForUrgentRepairIsNotReportedAsStalled(t *testing.T) {
 		2: {Replicas: &status.ReplicaReport{Backlog: &status.Backlog{Replicas: 1, Bytes: 1000, Stalled: true}}},
 	}
 	for minInSync, want := range map[int]bool{1: true, 2: false} {
-		m := &partition.Map{Peers: []partition.Peer{{ID: 1}, {ID: 2}}, Table: []partition.Row{
+		m := &partition.Map{Peers: []partition.Peer{{ID: 1}, {ID: 2}}, Rows: []partition.Row{
 			{Primary: 1, InSync: []partition.NodeID{1}, Target: []partition.NodeID{1, 2}, MinInSync: minInSync},
 			{Primary: 2, InSync: []partition.NodeID{2}, Target: []partition.NodeID{2, 1}, MinInSync: 1},
 		}}

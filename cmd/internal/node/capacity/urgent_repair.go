@@ -23,7 +23,7 @@ func urgentReserve(repairReserve int64) int64 { return repairReserve - repairRes
 // awaitsReplica reports whether a partition has too few in-sync replicas for writes, and a live primary from which to
 // build another.
 func awaitsReplica(m *partition.Map, row *partition.Row) bool {
-	return row.IsShort() && !m.IsSilent(row.Primary)
+	return row.IsShort() && !m.IsDown(row.Primary)
 }
 
 // isUrgent reports whether a partition's writes are waiting for its new replica on the node. If the target has more new
@@ -63,8 +63,8 @@ type urgentDemand struct {
 
 func urgentDemandOn(m *partition.Map, self partition.NodeID) (d urgentDemand) {
 	highestMinInSync := fsm.MinInSync(m)
-	for i := range m.Table {
-		row := &m.Table[i]
+	for i := range m.Rows {
+		row := &m.Rows[i]
 		if ahead, isNew := replicasAhead(row, self); isNew && ahead < highestMinInSync {
 			d.preferred++
 		}
@@ -76,7 +76,7 @@ func urgentDemandOn(m *partition.Map, self partition.NodeID) (d urgentDemand) {
 		switch {
 		case isUrgent(m, row, self):
 			d.incoming++
-		case len(row.Target) < row.MinInSync && !row.HasCopy(self) && !row.HasData(self):
+		case len(row.Target) < row.MinInSync && !row.HasReplica(self) && !row.HasData(self):
 			d.unplaced++
 		}
 	}

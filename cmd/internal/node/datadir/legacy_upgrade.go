@@ -176,8 +176,8 @@ func convertRaft(dir, newDir string, g storage.Generation, fatal func(error)) (*
 
 // hasOtherReplica reports whether a node other than self has an in-sync replica of p.
 func hasOtherReplica(m *partition.Map, p partition.ID, self partition.NodeID) bool {
-	return m != nil && int(p) < len(m.Table) &&
-		slices.ContainsFunc(m.Table[p].InSync, func(id partition.NodeID) bool { return id != self })
+	return m != nil && int(p) < len(m.Rows) &&
+		slices.ContainsFunc(m.Rows[p].InSync, func(id partition.NodeID) bool { return id != self })
 }
 
 // renameSynced renames a directory so that the new name survives a power loss.
@@ -195,7 +195,7 @@ func (s *State) convertMeta(name string, value []byte) ([]byte, error) {
 		return nil, nil
 	}
 	if err := json.Unmarshal(legacy.NodeState(value), s); err != nil {
-		return nil, fmt.Errorf("%w: the node's state: %w", legacy.ErrDamaged, err)
+		return nil, fmt.Errorf("%w: the node's state: %w", legacy.ErrCorrupt, err)
 	}
 	s.Legacy = true
 	return s.Meta()[stateKey], nil

@@ -24,7 +24,7 @@ func WithDataRemedy(err error) error {
 		cause          error
 		first, ifAlone string
 	}{
-		{fsm.ErrDamaged, retry, recoverRaft},
+		{fsm.ErrCorrupt, retry, recoverRaft},
 		{datadir.ErrNoRaft, putBack, recoverRaft},
 		{storage.ErrStoreCorrupt, retry, restore},
 		{datadir.ErrNoStore, putBack, restore},

@@ -13,7 +13,7 @@ import (
 
 func TestUnusableDataDirectoryGetsRemedyForItsCause(t *testing.T) {
 	for cause, words := range map[error][]string{
-		fsm.ErrDamaged:          {"restart the node", "dht raft recover"},
+		fsm.ErrCorrupt:          {"restart the node", "dht raft recover"},
 		datadir.ErrNoRaft:       {"put it back", "dht raft recover"},
 		storage.ErrStoreCorrupt: {"restart the node", "dht restore"},
 		datadir.ErrNoStore:      {"put it back", "dht restore"},

@@ -17,7 +17,7 @@ func thirdOutOfSync(report status.NodeReport) *status.Status {
 	m := &partition.Map{
 		Settings: partition.Settings{Partitions: 1, Replicas: 3},
 		Peers:    []partition.Peer{{ID: 1, Name: "a"}, {ID: 2, Name: "b"}, {ID: 3, Name: "c"}},
-		Table:    []partition.Row{{Primary: 1, InSync: []partition.NodeID{1, 2}, Target: []partition.NodeID{1, 2, 3}}},
+		Rows:     []partition.Row{{Primary: 1, InSync: []partition.NodeID{1, 2}, Target: []partition.NodeID{1, 2, 3}}},
 	}
 	reports := map[partition.NodeID]*status.NodeReport{1: {Serving: true}, 2: {Serving: true}, 3: &report}
 	return OfCluster(Observation{View: health.View{Map: m}, Reports: reports}, func(key string) bool { return strings.HasPrefix(key, "a/") })

@@ -20,7 +20,7 @@ const restartTime = 30 * time.Second
 // deletes healthy replicas, so it must be certain to help, and must leave each partition at least two.
 func (s *evaluation) offerFewerReplicas(m *partition.Map, spaces map[partition.NodeID]partition.Space, replaceAfter time.Duration) {
 	lowered := *m
-	lowered.Settings.Replicas = m.WantedCopies() - 1
+	lowered.Settings.Replicas = m.WantedReplicas() - 1
 	fewer, minInSync := lowered.Settings.Replicas, fsm.MinInSync(&lowered)
 	staysShort := func(row *partition.Row) bool { return len(spread.Up(m, row.InSync, 0)) < min(row.MinInSync, minInSync) }
 	if fewer < 2 || !s.writesWaitForSpace(m) || member.CountRows(m, staysShort) > 0 || !s.replicasFit(&lowered, spaces) {
@@ -35,8 +35,8 @@ func (s *evaluation) offerFewerReplicas(m *partition.Map, spaces map[partition.N
 		switch {
 		case p.State == partition.Replaced && !n.Responsive && !isRestarting:
 			lost = append(lost, n)
-		case p.Silent: // the operator has given the node up
-		case m.IsSilent(n.ID) || !reportsSpace || n.Damaged > 0:
+		case p.MarkedDown: // the operator has given the node up
+		case m.IsDown(n.ID) || !reportsSpace || n.Damaged > 0:
 			return
 		}
 	}
@@ -59,8 +59,8 @@ func (s *evaluation) offerFewerReplicas(m *partition.Map, spaces map[partition.N
 // could change that.
 func (s *evaluation) writesWaitForSpace(m *partition.Map) (waiting bool) {
 	full := s.fullNodes()
-	for i := range m.Table {
-		row := &m.Table[i]
+	for i := range m.Rows {
+		row := &m.Rows[i]
 		if !rejectsValues(m, row, full) {
 			continue
 		}
@@ -78,7 +78,7 @@ func (s *evaluation) writesWaitForSpace(m *partition.Map) (waiting bool) {
 // assumes that all partitions have the mean size. Unlike partition.Shortfall, it does not count on replicas that are
 // already inside a reserve, because a node has to shed those before it is safe from being full.
 func (s *evaluation) replicasFit(m *partition.Map, spaces map[partition.NodeID]partition.Space) bool {
-	partitions, size := int64(len(m.Table)), s.meanReplicaBytes(spaces)+1
+	partitions, size := int64(len(m.Rows)), s.meanReplicaBytes(spaces)+1
 	var slots int64
 	for _, p := range m.Peers {
 		if p.State == partition.Active {

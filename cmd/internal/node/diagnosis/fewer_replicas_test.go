@@ -15,7 +15,7 @@ import (
 func stuckAfterLoss() Observation {
 	type ids = []partition.NodeID
 	m := &partition.Map{Level: partition.NewestLevel, Settings: partition.Settings{Partitions: 2, Replicas: 3}}
-	m.Table = []partition.Row{
+	m.Rows = []partition.Row{
 		{Primary: 1, InSync: ids{1}, Target: ids{1}, MinInSync: 2},
 		{Primary: 2, InSync: ids{2, 3, 4}, Target: ids{2, 3, 4}, MinInSync: 2},
 	}
@@ -41,14 +41,14 @@ func TestStatusOffersFewerReplicasOnlyIfThatIsNeededAndHelps(t *testing.T) {
 	place := func(row *partition.Row, nodes ...partition.NodeID) { row.InSync, row.Target = nodes, nodes }
 	// allFull gives both partitions three replicas, on nodes that are full.
 	allFull := func(o *Observation, m *partition.Map) {
-		place(&m.Table[0], 1, 2, 3)
+		place(&m.Rows[0], 1, 2, 3)
 		for _, r := range o.Reports {
 			r.Disk = &status.Disk{ReadOnly: true}
 		}
 	}
 	// ofFive asks for five replicas, of which four fit.
 	ofFive := func(o *Observation, m *partition.Map) {
-		m.Settings.Replicas, m.Table[0].MinInSync, m.Table[1].MinInSync = 5, 3, 3
+		m.Settings.Replicas, m.Rows[0].MinInSync, m.Rows[1].MinInSync = 5, 3, 3
 		for _, r := range o.Reports {
 			*r.Replicas.Capacity = 220
 		}
@@ -60,17 +60,17 @@ func TestStatusOffersFewerReplicasOnlyIfThatIsNeededAndHelps(t *testing.T) {
 	}{
 		"stuck":                       {func(*Observation, *partition.Map) {}, offer},
 		"nodes are full":              {allFull, offer},
-		"a full node cannot catch up": {func(o *Observation, m *partition.Map) { allFull(o, m); m.Table[0].InSync = ids{1, 2} }, offer},
+		"a full node cannot catch up": {func(o *Observation, m *partition.Map) { allFull(o, m); m.Rows[0].InSync = ids{1, 2} }, offer},
 		"node is forgotten": {func(_ *Observation, m *partition.Map) { m.Peers = m.Peers[:4] },
 			"writes fail for lack of space: add a node or space;"},
-		"two of five are left": {func(o *Observation, m *partition.Map) { ofFive(o, m); place(&m.Table[0], 1, 2) },
+		"two of five are left": {func(o *Observation, m *partition.Map) { ofFive(o, m); place(&m.Rows[0], 1, 2) },
 			"dht config replicas 4; that deletes replicas, and losing only 2 more nodes"},
 
 		"one of five is left":  {ofFive, ""},
-		"writes succeed":       {func(_ *Observation, m *partition.Map) { place(&m.Table[0], 1, 2) }, ""},
-		"repair is underway":   {func(_ *Observation, m *partition.Map) { m.Table[0].Target = ids{1, 2} }, ""},
+		"writes succeed":       {func(_ *Observation, m *partition.Map) { place(&m.Rows[0], 1, 2) }, ""},
+		"repair is underway":   {func(_ *Observation, m *partition.Map) { m.Rows[0].Target = ids{1, 2} }, ""},
 		"two do not fit":       {func(o *Observation, _ *partition.Map) { *o.Reports[4].Replicas.Capacity = 99 }, ""},
-		"a partition is down":  {func(_ *Observation, m *partition.Map) { place(&m.Table[1], 5) }, ""},
+		"a partition is down":  {func(_ *Observation, m *partition.Map) { place(&m.Rows[1], 5) }, ""},
 		"node may restart":     {func(o *Observation, _ *partition.Map) { o.DownFor[5] = 10 * time.Second }, ""},
 		"node is not replaced": {func(_ *Observation, m *partition.Map) { m.Peers[4].State = partition.Down }, ""},
 		"node is coming back":  {func(o *Observation, _ *partition.Map) { o.Reports[5] = &status.NodeReport{} }, ""},

@@ -28,8 +28,8 @@ func TestStatusNeverAdvisesRestartingInMemoryNode(t *testing.T) {
 		{"start them again with --zone", "add new nodes with --zone", func(o *Observation) {
 			m, both := o.View.Map, []partition.NodeID{1, 2}
 			m.Peers = []partition.Peer{{ID: 1, Name: "a"}, {ID: 2, Name: "b", Zone: "x"}}
-			for i := range m.Table {
-				m.Table[i] = partition.Row{Primary: 1, InSync: both, Target: both, MinInSync: 1}
+			for i := range m.Rows {
+				m.Rows[i] = partition.Row{Primary: 1, InSync: both, Target: both, MinInSync: 1}
 			}
 		}},
 	} {

@@ -27,7 +27,7 @@ func Nodes(v health.View, raft fsm.Status) []status.NodeStatus {
 		switch {
 		case v.IsUnavailable(p.ID):
 			node.State = status.NodeDown
-			node.Only = len(RenderMap(v).OnlyCopyOn(p.ID))
+			node.Only = len(RenderMap(v).OnlyReplicaOn(p.ID))
 		case p.State == partition.Leaving:
 			node.State = status.NodeLeaving
 		case p.Importing:
@@ -37,8 +37,8 @@ func Nodes(v health.View, raft fsm.Status) []status.NodeStatus {
 	}
 
 	var removed status.NodeStatus // collects the counts of nodes that are no longer peers
-	for i := range m.Table {
-		row := &m.Table[i]
+	for i := range m.Rows {
+		row := &m.Rows[i]
 		cmp.Or(nodes[row.Primary], &removed).Primaries++
 		for _, id := range row.InSync {
 			cmp.Or(nodes[id], &removed).ReplicaCount++
@@ -84,7 +84,7 @@ func RenderMap(v health.View) *partition.Map {
 		switch p := &shown.Peers[i]; {
 		case v.Unhealthy[p.ID] == health.OK:
 		case p.State == partition.Leaving:
-			p.Silent = true
+			p.MarkedDown = true
 		case p.State == partition.Active:
 			p.State = partition.Down
 		}

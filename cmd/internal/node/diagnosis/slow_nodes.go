@@ -108,7 +108,7 @@ func (s *evaluation) shouldBeReplaced(name string, m *partition.Map, replaceAfte
 	}
 
 	lacksRoom := slices.ContainsFunc(s.Shortfalls, func(short status.Shortfall) bool { return short.Node == name })
-	return isOverdue && healthyNodes >= m.WantedCopies() && !lacksRoom
+	return isOverdue && healthyNodes >= m.WantedReplicas() && !lacksRoom
 }
 
 // buildsReplicas reports whether any responding node still has to receive a replica. A slow node that is merely
@@ -119,7 +119,7 @@ func (s *evaluation) buildsReplicas(m *partition.Map) bool {
 		if !node.Responsive || (isBypassed && !node.CatchingUp) {
 			return false
 		}
-		return slices.ContainsFunc(m.Table, func(row partition.Row) bool {
+		return slices.ContainsFunc(m.Rows, func(row partition.Row) bool {
 			return slices.Contains(row.Target, node.ID) && !slices.Contains(row.InSync, node.ID)
 		})
 	})

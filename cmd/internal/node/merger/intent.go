@@ -10,7 +10,7 @@ import (
 type Intent struct {
 	From       storage.Generation  `json:"from"`
 	Partitions int                 `json:"partitions"` // the partition count of the node's former cluster
-	Stamp      partition.Stamp     `json:"stamp"`      // the join's timestamp; later writes get higher ones
+	Timestamp  partition.Timestamp `json:"stamp"`      // the join's timestamp; later writes get higher ones
 	Cluster    partition.ClusterID `json:"cluster"`    // the cluster that was joined
 	// TimeAhead is how many microseconds the old cluster's TTL clock was ahead of this node's trusted wall clock. The
 	// old values expire by that TTL clock.
@@ -22,7 +22,7 @@ type Intent struct {
 	// that the cluster may have keys that this node has since deleted.
 	Deletes bool `json:"deletes,omitempty"`
 	// Version is the cluster's ring version at the join; 0 if an earlier release started the merge.
-	Version partition.Version `json:"version,omitempty"`
+	Version partition.RingVersion `json:"version,omitempty"`
 	// Recovery is what the node reports to Cluster at the end of the merge: see fsm.ImportDone. It may be nil.
 	Recovery *partition.Recovery `json:"recovery,omitempty"`
 }

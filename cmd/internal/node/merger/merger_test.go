@@ -66,8 +66,8 @@ func oldStore(t *testing.T, origin partition.Origin, entries ...partition.Entry)
 }
 
 // entry returns a put, or a tombstone if value is empty.
-func entry(key string, stamp partition.Stamp, value string) partition.Entry {
-	e := partition.Entry{LogRecord: partition.LogRecord{Kind: partition.EntryPut, Key: []byte(key), Stamp: stamp}, Value: []byte(value)}
+func entry(key string, stamp partition.Timestamp, value string) partition.Entry {
+	e := partition.Entry{LogRecord: partition.LogRecord{Kind: partition.EntryPut, Key: []byte(key), Timestamp: stamp}, Value: []byte(value)}
 	if value == "" {
 		e.Kind, e.Value = partition.EntryTombstone, nil
 	}
@@ -94,8 +94,8 @@ func (s *sink) write(ctx context.Context, op partition.Op) (partition.Outcome, p
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	kind := map[partition.OpKind]string{partition.OpImport: "put", partition.OpImportDelete: "delete"}[op.Kind]
-	s.ops = append(s.ops, fmt.Sprintf("%s %s=%s at %d", kind, op.Key, op.Value, op.Stamp))
-	return partition.Outcome{Failed: s.hasNewer, Stamp: 1000}, partition.Info{}, nil
+	s.ops = append(s.ops, fmt.Sprintf("%s %s=%s at %d", kind, op.Key, op.Value, op.Timestamp))
+	return partition.Outcome{Failed: s.hasNewer, Timestamp: 1000}, partition.Info{}, nil
 }
 
 func (s *sink) got() []string {
@@ -107,7 +107,7 @@ func (s *sink) got() []string {
 func newTestMerger(t *testing.T, store *storage.Store, from storage.Generation, into partition.ClusterID, s *sink) *Merger {
 	t.Helper()
 	mg, err := New(t.Context(), Config{
-		Store: store, Intent: Intent{From: from, Partitions: 4, Stamp: 500, Cluster: into, Announced: true},
+		Store: store, Intent: Intent{From: from, Partitions: 4, Timestamp: 500, Cluster: into, Announced: true},
 		Write: s.write, Now: time.Now, Timeout: 30 * time.Second, Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
@@ -117,7 +117,7 @@ func newTestMerger(t *testing.T, store *storage.Store, from storage.Generation, 
 }
 
 func TestMergeSkipsRecordsThatCameFromTargetCluster(t *testing.T) {
-	kept := partition.Origin{Cluster: formerCluster, Stamp: 100}
+	kept := partition.Origin{Cluster: formerCluster, Timestamp: 100}
 	entries := []partition.Entry{entry("kept", 90, "v"), entry("own", 110, "v"), entry("late", 900, "v"), entry("gone", 120, ""), entry("gone before", 80, "")}
 
 	for _, tt := range []struct {
