@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"pipelinedht/cmd/internal/node"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
@@ -88,6 +89,38 @@ func TestWipedFirstNodeWaitsForSilentJoinAddresses(t *testing.T) {
 }
 
 // A founder that is still alone has already found that no other cluster exists.
+func TestGrowingSingleNodeFoundsClusterAlthoughEmptyNodeIsListedFirst(t *testing.T) {
+	t.Parallel()
+	for name, founders := range map[string]node.Founders{"list": {}, "named founders": {Count: 3, Names: abc}} {
+		t.Run(name, func(t *testing.T) {
+			dir := memoryDir(t)
+			runSim(t, func(c *cluster) {
+				m := startMachines(c, dir, abc...)
+				c.put("b", "k", "v")
+				for _, name := range abc {
+					c.stop(name)
+				}
+
+				for _, name := range abc {
+					m.open(name, func(cfg *node.Config) {
+						withJoin("a:1", "b:1", "c:1")(cfg)
+						cfg.Founders = founders
+					})
+				}
+				for range 3000 {
+					for _, name := range abc {
+						if execute(c.node(name), request{kind: get, key: "k"}).err == nil {
+							c.expect("k", "v", name)
+						}
+					}
+					time.Sleep(5 * time.Millisecond)
+				}
+				c.awaitOneCluster(abc...)
+			})
+		})
+	}
+}
+
 func TestFounderRestartsAloneWhileListedNodeIsDown(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
