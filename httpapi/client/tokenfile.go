@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"pipelinedht/httpapi/frame"
 	"pipelinedht/httpapi/record/lines"
 )
 
@@ -43,7 +44,7 @@ func readToken(path string) (string, error) {
 		return "", fmt.Errorf("DHT_TOKEN_FILE: %w", err)
 	}
 	words := bytes.Fields(text)
-	if len(words) != 1 {
+	if len(words) != 1 || !frame.IsValidValue(string(words[0])) {
 		return "", fmt.Errorf("DHT_TOKEN_FILE: %s must hold one token, and nothing else", path)
 	}
 	return string(words[0]), nil

@@ -75,13 +75,13 @@ func TestTokenFileIsReadAgainUnlessUnusableOrOverridden(t *testing.T) {
 			_, err := c.Get(t.Context(), "k")
 			mustSucceed(t, err)
 		}
-		for _, text := range []string{"", "\uFEFFnew\r\n", "two words"} {
+		for _, text := range []string{"", "\uFEFFnew\r\n", "two words", "\x00\x00"} {
 			write(text)
 			get()
 		}
 		c.Token = "own"
 		get()
-		expectTokens(t, tokens, "old", "new", "new", "own")
+		expectTokens(t, tokens, "old", "new", "new", "new", "own")
 	})
 }
 
