@@ -114,4 +114,8 @@ func TestImportOfFailedExportFails(t *testing.T) {
 	for _, before := range []string{"", `{"key":"k","value":"v"}` + "\n"} {
 		expectMessages(t, n.Run(t, before+failed.Stdout, "import", "-"), cli.ExitError)
 	}
+
+	for _, args := range []string{"--prefx a/", "a/ b/", "--from dir --at yesterday", "--from dir --reverse"} {
+		n.Run(t, "", clitest.SplitArgs("export "+args)...).Expect(t, "export "+args, cli.ExitUsage, exportFailedLine+"\n")
+	}
 }
