@@ -51,6 +51,8 @@ func TestExportFromBackupPrintsWhatExportPrintedThen(t *testing.T) {
 		expectMessages(t, offline.Run(t, "", clitest.SplitArgs("export "+args)...), cli.ExitUsage, want)
 	}
 	expectMessages(t, offline.Run(t, "", "export", "--from", dir, "a/*"), cli.ExitError, "is not a wildcard")
+	runAll(t, n, "backup "+file+".a --prefix a/")
+	expectMessages(t, offline.Run(t, "", "export", "--from", file+".a", "b"), cli.ExitError, "has only the keys with the prefix")
 
 	objects, _ := filepath.Glob(filepath.Join(dir, "*", "*"))
 	for _, object := range objects {
@@ -103,6 +105,16 @@ func TestExportFromBackupHasTheTTLsOfItsPoint(t *testing.T) {
 		if strings.Join(got, ", ") != want {
 			t.Errorf("a point %v after the snapshot: got %q, want %q", age, got, want)
 		}
+	}
+}
+
+func TestExportFromBackupReportsFailureAfterVerification(t *testing.T) {
+	var failure error
+	for _, err := range liveRecords(oneSnapshot{lines: `{"key":"k","value":"v"}` + "\n" + `{"key":`}, "") {
+		failure = err
+	}
+	if failure == nil {
+		t.Error("got no error for a backup that becomes unreadable after its first key")
 	}
 }
 
