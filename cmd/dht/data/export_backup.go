@@ -17,10 +17,15 @@ import (
 
 // fromBackup implements dht export --from. It verifies the backup before it prints any key.
 func (e *export) fromBackup(ctx context.Context) error {
+	ctx, stop := cli.Interruptible(ctx) // an export that a signal kills cannot print exportFailedLine
+	defer stop()
 	if objstore.IsLocation(e.source) {
-		return e.fromRepository(ctx)
+		return describeInterruption(ctx, e.fromRepository(ctx))
 	}
+	return describeInterruption(ctx, e.fromFile(ctx))
+}
 
+func (e *export) fromFile(ctx context.Context) error {
 	file, err := e.openFile()
 	if err != nil {
 		return err
@@ -30,11 +35,22 @@ func (e *export) fromBackup(ctx context.Context) error {
 		return fmt.Errorf("%w: --at is for a repository, and %s is a single file: dht restore --check shows its time", cli.ErrUsage, e.source)
 	}
 
-	b, err := e.verifyFile(file)
+	var b backupfile.Source
+	verified := make(chan error, 1)
+	go func() { // a read from a pipe cannot be cancelled
+		var err error
+		b, err = e.verifyFile(file)
+		verified <- err
+	}()
+	select {
+	case err = <-verified:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
 	if err != nil {
 		return err
 	}
-	return e.print(b)
+	return e.print(ctx, b)
 }
 
 func (e *export) fromRepository(ctx context.Context) error {
@@ -53,17 +69,17 @@ func (e *export) fromRepository(ctx context.Context) error {
 		return e.fail(err)
 	}
 	defer reader.Close()
-	return e.print(reader)
+	return e.print(ctx, reader)
 }
 
-func (e *export) print(b backupfile.Source) error {
+func (e *export) print(ctx context.Context, b backupfile.Source) error {
 	e.warnIfLeft(b.Summary().Left)
 	prefix, err := e.narrow(e.listing.Prefix, b.Summary().Prefix)
 	if err != nil {
 		return err
 	}
 
-	printed, err := e.PrintRecords(e.listing, liveRecords(b, prefix))
+	printed, err := e.PrintRecords(e.listing, liveRecords(ctx, b, prefix))
 	if err != nil || printed > 0 {
 		return err
 	}
@@ -75,10 +91,13 @@ var errStopped = errors.New("the caller wants no more records")
 
 // liveRecords yields the records with the prefix that were alive at the time of the backup, with their TTLs at that time.
 // A record's saved TTL counts from the time of its snapshot, which is earlier if it comes from an earlier restore point.
-func liveRecords(b backupfile.Source, prefix string) iter.Seq2[record.Record, error] {
+func liveRecords(ctx context.Context, b backupfile.Source, prefix string) iter.Seq2[record.Record, error] {
 	at := b.Summary().Time.Truncate(time.Second) // as the times of snapshots are
 	return func(yield func(record.Record, error) bool) {
 		err := b.Records(func(line []byte, snapshot *backupfile.Marker) error {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
 			r, err := record.Parse(line)
 			if err != nil || !strings.HasPrefix(r.Key, prefix) {
 				return err

@@ -1,6 +1,8 @@
 package data
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -96,7 +98,7 @@ func TestExportFromBackupHasTheTTLsOfItsPoint(t *testing.T) {
 		2 * time.Hour:          "forever 0s",
 	} {
 		var got []string
-		for r, err := range liveRecords(oneSnapshot{taken.Add(age), taken, lines}, "") {
+		for r, err := range liveRecords(t.Context(), oneSnapshot{taken.Add(age), taken, lines}, "") {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -110,11 +112,25 @@ func TestExportFromBackupHasTheTTLsOfItsPoint(t *testing.T) {
 
 func TestExportFromBackupReportsFailureAfterVerification(t *testing.T) {
 	var failure error
-	for _, err := range liveRecords(oneSnapshot{lines: `{"key":"k","value":"v"}` + "\n" + `{"key":`}, "") {
+	for _, err := range liveRecords(t.Context(), oneSnapshot{lines: `{"key":"k","value":"v"}` + "\n" + `{"key":`}, "") {
 		failure = err
 	}
 	if failure == nil {
 		t.Error("got no error for a backup that becomes unreadable after its first key")
+	}
+}
+
+func TestInterruptedExportFromBackupFails(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+
+	var failure error
+	for _, err := range liveRecords(ctx, oneSnapshot{lines: strings.Repeat(`{"key":"k","value":"v"}`+"\n", 2)}, "") {
+		interrupt()
+		failure = err
+	}
+	if !errors.Is(failure, context.Canceled) {
+		t.Errorf("got %v after an interruption, want %v", failure, context.Canceled)
 	}
 }
 
