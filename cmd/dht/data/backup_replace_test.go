@@ -1,8 +1,14 @@
 package data
 
 import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"pipelinedht/cmd/dht/cli"
@@ -51,6 +57,33 @@ func TestBackupWithoutTerminalReplacesOnlyItsPredecessor(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A proxy makes the ring say that an operator has given up a partition.
+func TestBackupDoesNotReplaceFileFromBeforeLossOfData(t *testing.T) {
+	t.Parallel()
+	n := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "4")
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address})
+	proxy.ModifyResponse = func(resp *http.Response) error {
+		if resp.Request.URL.Path != "/dht/ring" {
+			return nil
+		}
+		ring, err := io.ReadAll(resp.Body)
+		resp.Body = io.NopCloser(strings.NewReader(strings.Replace(string(ring), `"primary":`, `"reset_at":7,"primary":`, 1)))
+		resp.Header.Del("Content-Length")
+		return err
+	}
+	server := httptest.NewServer(proxy)
+	defer server.Close()
+	afterLoss := dht.At(server.URL)
+	args := []string{"backup", "--consistent=false", filepath.Join(t.TempDir(), "nightly")}
+	expectMessages(t, n.Run(t, "", args...), cli.ExitOK)
+
+	for range 2 {
+		expectMessages(t, afterLoss.Run(t, "", args...), cli.ExitError, "has given up since", "--yes")
+	}
+	expectMessages(t, afterLoss.Run(t, "", append(args, "--yes")...), cli.ExitOK)
+	expectMessages(t, afterLoss.Run(t, "", args...), cli.ExitOK)
 }
 
 func TestBackupCreatesNoFolderNamedTilde(t *testing.T) {
