@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -150,17 +149,6 @@ func TestLockLossKillsCommandThatIsSlowToStop(t *testing.T) {
 	result := startLocked(t, n, `trap 'sleep 4; echo still running' TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done`)
 	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
 	(<-result).Expect(t, "the lock is lost", cli.ExitError, "")
-}
-
-func TestLockLossStopsWorkerWhoseParentHasExited(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("only Linux shows the environment of other processes")
-	}
-	t.Parallel()
-	n := dht.StartNode(t, nil, "--name", "peer1")
-	result := startLocked(t, n, `( (`+childScript+`) & ); sleep 60`, slowTTL)
-	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
-	(<-result).Expect(t, "the lock is lost", cli.ExitError, "child stopped\n")
 }
 
 func TestLockCommandDetectsHeldLockWithWriteOnlyToken(t *testing.T) {

@@ -32,11 +32,15 @@ func TestVerifyDoesNotCountATimedOutCheckAsAViolation(t *testing.T) {
 func TestVerifyFailsIfTokenMayNotRead(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Served-By", "peer1")
-		if r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/db") {
+		switch {
+		case r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/db"):
 			w.WriteHeader(http.StatusForbidden)
-			return
+		case r.Method == http.MethodPost && r.URL.Path == "/db": // the client deletes by a batch
+			w.Header().Set("Content-Type", "application/x-ndjson")
+			fmt.Fprintln(w, `{"status":200}`)
+		default:
+			new(fakeNode).ServeHTTP(w, r)
 		}
-		new(fakeNode).ServeHTTP(w, r)
 	}))
 	defer server.Close()
 
