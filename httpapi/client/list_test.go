@@ -133,7 +133,7 @@ func TestKeysFailsIfCancelledByAnotherCallsBrokenConnection(t *testing.T) {
 func TestListOfKeysOnlyDecodesPlainTextAndRejectsTruncatedKey(t *testing.T) {
 	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", r.Header.Get("Accept"))
-		fmt.Fprint(w, "a b+\r\n%00%FF%0A\r\ntruncat")
+		io.WriteString(w, "a b+\r\n%00%FF%0A\r\ntruncat")
 	})
 
 	var keys []string
