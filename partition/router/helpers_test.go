@@ -81,7 +81,7 @@ func (r reply) play(ctx context.Context) ([]byte, error) {
 
 // mapWithPrimary returns a map with the nodes 1 to 3 and a single partition.
 func mapWithPrimary(version partition.RingVersion, primary partition.NodeID) *partition.Map {
-	m := &partition.Map{Version: version, Settings: partition.Settings{Partitions: 1, Replicas: 1}}
+	m := &partition.Map{Version: version, Level: partition.NewestLevel, Settings: partition.Settings{Partitions: 1, Replicas: 1}}
 	for id := partition.NodeID(1); id <= 3; id++ {
 		m.Peers = append(m.Peers, partition.Peer{ID: id, Name: fmt.Sprintf("peer%d", uint64(id)), Incarnation: 1, UpAt: 1})
 	}
