@@ -22,7 +22,7 @@ func ServeLongLines(t T) string {
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.Header().Set("DHT-Served-By", "peer1")
 		if r.URL.Path == "/dht/ring" {
-			_, _ = io.WriteString(w, `{"cluster":"c1","settings":{"partitions":1}}`)
+			_, _ = io.WriteString(w, `{"cluster":"c1","level":14,"settings":{"partitions":1}}`)
 			return
 		}
 		WriteLongLine(w, `{"key":"`)

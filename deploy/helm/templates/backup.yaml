@@ -14,7 +14,7 @@
 {{- if $backup.maintenance }}
   {{- $tokenSecret = dict "name" (print $name "-tokens") "key" "admin" }}
 {{- end }}
-{{- /* Only the token's file follows a change of the Secret. The variable is for other commands, and older images. */}}
+{{- /* Only the token's file follows a change of the Secret. The variable is for older images. */}}
 {{- $env := dict
   "DHT_ADDR" (dict "value" (printf "%s://%s:9876" (empty .Values.tls.secretName | ternary "http" "https") (include "dht.host" .)))
   "DHT_TOKEN" (dict "valueFrom" (dict "secretKeyRef" $tokenSecret))

@@ -480,7 +480,8 @@ func TestConsoleShowsNodesAndRing(t *testing.T) {
 
 	// In a large cluster two responses may carry the same counters for a node. Its load must not drop to zero.
 	p.AwaitTrue(`[[0, 0], [6, 600], [6, 600], [12, 900]].map(([second, requests]) => countLoad({latencies: [1], nodes: [{
-		id: "x", started: "once", at: new Date(1000 * second).toISOString(), operations: {read: {requests, failed: 0, buckets: [requests, 0]}},
+		id: "x", started: "once", at: new Date(1000 * second).toISOString(), requests: {},
+		operations: {read: {requests, failed: 0, buckets: [requests, 0]}},
 	}]}).get("x")?.rate).join() === ",100,100,50"`)
 
 	// The pointer is on the right side of the ring, where the second of four nodes begins.

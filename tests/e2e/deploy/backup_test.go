@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -71,13 +72,14 @@ func TestHelmBackupPodSavesAndRestoresWithTokenAndTLS(t *testing.T) {
 	harness.Load(t, harness.NumberedPairs("key", 1), n)
 
 	tokens := objects.secretFiles(t, "dht-tokens")
-	ca.Write("token", tokens["backup"])
 	local := strings.NewReplacer(
 		"dht.prod.svc:9876", fmt.Sprint("localhost:", n.Port), "/etc/dht-ca", ca.Dir, "/etc/dht-token", ca.Dir, "/backup", t.TempDir(),
 		"map[secretKeyRef:map[key:backup name:dht-tokens]]", "outdated",
-		"map[secretKeyRef:map[key:admin name:dht-tokens]]", string(tokens["admin"]),
+		"map[secretKeyRef:map[key:admin name:dht-tokens]]", "outdated",
 	)
 	localPod := func(objects manifest) (env, args []string) {
+		mounted := regexp.MustCompile(`key:(\w+) path:token\b`).FindStringSubmatch(objects.text(backupDeployment, podSpec+"volumes"))
+		ca.Write("token", tokens[mounted[1]])
 		for name, value := range objects.podEnv(t, backupDeployment) {
 			env = append(env, name+"="+local.Replace(value))
 		}

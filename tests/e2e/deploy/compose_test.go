@@ -35,7 +35,7 @@ func TestComposeServicesFormOneCluster(t *testing.T) {
 
 	var nodes []*harness.Node
 	for name, service := range file.Services {
-		var env []string
+		env := imageEnv(t)
 		for variable, value := range service.Environment {
 			env = append(env, variable+"="+value)
 		}

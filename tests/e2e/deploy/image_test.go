@@ -13,6 +13,15 @@ import (
 
 // These tests need no Docker. They start the binary with the environment that a container would have.
 
+// imageEnv returns the image's variables for a node, with a new directory in place of its volume.
+func imageEnv(t *testing.T) []string {
+	t.Helper()
+	return []string{
+		harness.MatchIn(t, "deploy/Dockerfile", `ENV (container=\S+)`),
+		harness.MatchIn(t, "deploy/Dockerfile", `ENV (DHT_DATA_DIR=)/data\n`) + harness.Dir(t, "volume"),
+	}
+}
+
 func TestImageWarnsThatItListensOnLocalhost(t *testing.T) {
 	t.Parallel()
 	env := harness.MatchIn(t, "deploy/Dockerfile", `ENV (container=\S+)`)
@@ -25,7 +34,7 @@ func TestImageWarnsThatItListensOnLocalhost(t *testing.T) {
 func TestImageRunsAsTheManualSays(t *testing.T) {
 	t.Parallel()
 	command := harness.MatchIn(t, "docs/operations/install.md", `(?s)\ndocker run (.*?) pipelinedht\n`)
-	env := []string{harness.MatchIn(t, "deploy/Dockerfile", `ENV (container=\S+)`)}
+	env := imageEnv(t)
 	port := harness.FreePort(t)
 	for _, flag := range regexp.MustCompile(`-e (\S+)`).FindAllStringSubmatch(command, -1) {
 		env = append(env, strings.ReplaceAll(flag[1], "9876", strconv.Itoa(port)))

@@ -204,7 +204,7 @@ func newPaymentsFixture(t *testing.T, classes string, size int) *paymentsFixture
 	ca := harness.NewCA(t)
 	ca.Issue("node", time.Hour)
 	tokens := harness.NewTokenFile(t)
-	tokens.Add(t, "payments", "write:accounts/", "read:locks/", "write:locks/")
+	tokens.Add(t, "payments", "read:accounts/", "write:accounts/", "read:locks/", "write:locks/")
 
 	f := &paymentsFixture{t: t, classes: classes, ca: ca, token: tokens.ByName["payments"]}
 	f.nodes = harness.ClusterOf(t, size, harness.Spec{Durable: true, Token: tokens.ByName["admin"], Args: []string{

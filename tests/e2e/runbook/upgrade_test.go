@@ -15,7 +15,8 @@ func TestUpgradeAndRollbackLoseNoWrites(t *testing.T) {
 	const previousLevel = partition.NewestLevel - 1 // so that completing the upgrade raises the feature level
 	t.Parallel()
 	old := harness.BuildCommit(t, harness.Releases(t)[previousLevel-1])
-	p := startProduction(t, shape{nodes: 3, replicas: 3, program: old, tls: true})
+	oldRecipe := map[string]string{"DHT_BOOTSTRAP_EXPECT": "peer1,peer2,peer3", "DHT_RETIRE_ON_LEAVE": "true"}
+	p := startProduction(t, shape{nodes: 3, replicas: 3, program: old, tls: true, env: oldRecipe})
 	install := func(program string, nodes []*node) {
 		p.backup.stop()
 		p.backup.program = program
