@@ -32,7 +32,7 @@ import javax.net.ssl.TrustManagerFactory;
  * <pre>echo accounts/anna accounts/bert 30 | java Payments.java locks/payments</pre>
  *
  * <p>DHT_ADDR lists the nodes, separated by commas. DHT_CA names a PEM file of trusted certificates, and turns on TLS.
- * DHT_TOKEN is a token that may write the accounts, and read and write the lock.
+ * DHT_TOKEN is a token that may read and write the accounts and the lock.
  *
  * <p>docs/guides/any-language.md explains the rules that this program follows.
  */
