@@ -192,19 +192,20 @@ func TestWaitingNodeKeepsNamingConflictWhileItComparesAgain(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b")
-		c.put("a", "k", "of a")
+		shared := c.keyOfEach()[c.partitions-1] // the comparison reaches it late, and so runs long enough to be reported
+		c.put("a", shared, "of a")
 		time.Sleep(time.Second) // equal versions would count as the same write
-		c.put("b", "k", "of b")
+		c.put("b", shared, "of b")
 		c.putAll("b", numbered("own", 4000), "v")
 
 		c.stop("b")
 		c.net.slow(100 * time.Millisecond)
 		m.open("b", withJoin("a:1"))
 		c.awaitNotReady("b", "comparing its keys")
-		c.awaitNotReady("b", "both sides have written the key k")
+		c.awaitNotReady("b", "both sides have written the key "+shared)
 		for range 60 {
 			time.Sleep(time.Second)
-			expectWords(t, execute(c.node("b"), request{kind: get, key: "k"}).err, "both sides have written the key k")
+			expectWords(t, execute(c.node("b"), request{kind: get, key: shared}).err, "both sides have written the key "+shared)
 		}
 	})
 }

@@ -30,17 +30,19 @@ func (w *workload) openEmptyAndCutOff(name string, others []string, open func(st
 	open(name, joining(append([]string{name}, others...)...))
 	n := c.node(name)
 	time.Sleep(4 * node.BootstrapDelay)
-	if n.Serving() == nil {
-		violation = fmt.Errorf("%s has started empty and cut off, and serves a cluster of its own", name)
-	}
+	isServing := n.Serving() == nil
 	heal()
+	if isServing { // its writes may conflict with the cluster's, and then it does not return by itself
+		return fmt.Errorf("%s has started empty and cut off, and serves a cluster of its own", name)
+	}
+
 	c.eventually(time.Minute, name+" back in its cluster", func() error {
 		if id := n.Membership().Record.Cluster; id != w.main {
 			return fmt.Errorf("it is in cluster %v", id)
 		}
 		return n.Ready()
 	})
-	return violation
+	return nil
 }
 
 // runCopy starts a clone from a copy of a member's disk, at another address. The clone must not displace the original,
