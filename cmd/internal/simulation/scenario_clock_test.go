@@ -150,6 +150,24 @@ func TestOneWrongClockIsOutvotedAfterFullOutage(t *testing.T) {
 	}
 }
 
+// A forward step of the wall clock soon after a full outage can correct the TTL clock, but not if it merely undoes a
+// backward step.
+func TestClockThatFallsBehindAndReturnsAfterFullOutageExpiresNoKey(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, dir, "a")
+		c.putWithTTL("a", "session", 4*time.Minute)
+		m.powerCycle(m.names, time.Second)
+
+		c.stopWallClock("a", 3*time.Minute)
+		time.Sleep(5 * time.Second)
+		c.expect("session", "v", "a")
+
+		time.Sleep(time.Minute)
+		c.expect("session", "-", "a")
+	})
+}
+
 // After a full outage, a node with a fast clock joins while the members are still waiting for the last member's time.
 // The joiner is cut off when that wait times out.
 func TestJoinJustAfterFullOutageExpiresNoKey(t *testing.T) {
