@@ -174,12 +174,17 @@ func (w *randomAdmin) step() {
 	}
 }
 
+// join accepts the loss of the earlier writes if the join is refused, as its error advises.
 func (w *randomAdmin) join(ctx context.Context, n *Node, other string) error {
-	_, err := n.Join(ctx, []admin.Contact{{Name: other, Address: other + ":1"}})
+	contacts := []admin.Contact{{Name: other, Address: other + ":1"}}
+	_, err := n.Join(ctx, contacts)
+	if errors.Is(err, admin.ErrConflict) && strings.Contains(err.Error(), "--lose-data") {
+		_, err = n.JoinLosingData(ctx, contacts)
+	}
 	return err
 }
 
-// gather brings all nodes into the cluster of the first one, as their errors tell an operator to.
+// formCluster brings all nodes into the cluster of the first one, as their errors tell an operator to.
 func (w *randomAdmin) formCluster() {
 	for _, heal := range w.cut {
 		heal()
