@@ -203,8 +203,19 @@ func (w *randomAdmin) formCluster() {
 				errs = append(errs, err)
 			}
 		}
-		return errors.Join(errs...)
+		return errors.Join(append(errs, w.acceptLoss())...)
 	})
+}
+
+// acceptLoss ends the first node's wait for the survivors of a recovery, all of which have just tried to join it.
+func (w *randomAdmin) acceptLoss() error {
+	n := w.c.node(w.names[0])
+	if m := n.Membership().Raft.Map(); m == nil || !m.Recovery.IsWaiting() {
+		return nil
+	}
+	ctx, cancel := timeout(time.Minute)
+	defer cancel()
+	return fmt.Errorf("accepted the loss: %v", n.AcceptLoss(ctx))
 }
 
 // converge takes one step. An error says that there may be more to do.
@@ -219,11 +230,15 @@ func (w *randomAdmin) converge(name string) error {
 	case mbr.HasEnded():
 		return fmt.Errorf("left: %v", n.Leave(ctx, false))
 	}
+	var forgotten []error
 	for _, p := range m.Peers {
-		if m.IsDown(p.ID) { // it is in another cluster
+		if m.IsDown(p.ID) { // it is in another cluster, and stays listed while it shares a partition with another such node
 			_, err := n.Forget(ctx, p.ID.String(), true)
-			return fmt.Errorf("forgot %s: %v", p.Name, err)
+			forgotten = append(forgotten, fmt.Errorf("forgot %s: %v", p.Name, err))
 		}
+	}
+	if forgotten != nil {
+		return errors.Join(forgotten...)
 	}
 	if !slices.Contains(n.Peers(), first) {
 		return fmt.Errorf("joined: %v", w.join(ctx, n, first))
