@@ -43,7 +43,7 @@ func TestClonedNodesDoNotDisplaceLiveNodes(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		m, copies := startProduction(c, dir)
 		for name, onCopy := range copies {
-			c.open("drill-"+name, onCopy, withJoin("drill-a:1", "drill-b:1", "drill-c:1"))
+			c.open("drill-"+name, onCopy) // without --join, a copy calls the peers in its Raft log
 		}
 		c.expectUndisturbed(m.names...)
 

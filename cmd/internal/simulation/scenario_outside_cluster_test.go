@@ -233,6 +233,30 @@ func TestCopiesWithOwnJoinListDoNotReplaceStoppedNodes(t *testing.T) {
 	}
 }
 
+// Once the copies have found each other, none lacks a peer. They must still not call the addresses in their Raft logs.
+func TestCopiesOfAllNodesWithOwnJoinListFormTheirOwnCluster(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m, copies := startProduction(c, dir)
+		start := m.kill([]string{"b"})
+		drill := []string{"drill-a", "drill-b", "drill-c"}
+		for _, name := range m.names {
+			c.open("drill-"+name, copies[name], withJoin("drill-a:1", "drill-b:1", "drill-c:1"))
+		}
+		for _, name := range drill {
+			c.awaitReady(c.node(name))
+		}
+		c.put("drill-b", "k", "drill")
+		time.Sleep(manyPolls)
+		c.expect("k", "drill", drill...)
+
+		start("b")
+		c.awaitOneCluster(m.names...)
+		c.expect("k", "v", m.names...)
+	})
+}
+
 func TestMovedNodeFindsItsClusterThroughJoinListOrJoinCommand(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
