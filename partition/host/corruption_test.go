@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/txn"
 	"pipelinedht/tests/harness"
 )
@@ -440,6 +441,23 @@ func TestScansOfCorruptSoleReplicaFailImmediately(t *testing.T) {
 				if !errors.Is(err, partition.ErrOnlyReplicaCorrupt) || time.Since(start) > time.Second {
 					t.Errorf("%s through node %d, after %v: %v", name, through, time.Since(start), err)
 				}
+			}
+		})
+	}
+}
+
+// A node of level 13 would take the code of a cause for a malformed response.
+func TestCorruptionGetsItsOwnCodeOnlyOnceAllNodesKnowIt(t *testing.T) {
+	for level, want := range map[partition.Level]byte{rpc.ErrorCausesLevel - 1: 3, rpc.ErrorCausesLevel: 6} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
+			defer w.close()
+			w.shared.change(func(m *partition.Map) { m.Level = level })
+			synctest.Wait()
+
+			head := w.node(1).encodeResponse(new(rpc.Read), partition.ErrOnlyReplicaCorrupt)[0]
+			if head[0] != want {
+				t.Errorf("level %d: got the code %d, want %d", level, head[0], want)
 			}
 		})
 	}

@@ -1,12 +1,14 @@
 package rpc
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/txn"
 )
 
 // A decoded error must never promise more than the sender did. A false "nothing took effect" would get a write
@@ -42,6 +44,34 @@ func TestErrorKeepsKindAndText(t *testing.T) {
 
 	if err := DecodeResponse(new(Write), join(EncodeResponse(new(Write), partition.ErrNoSpace))); !errors.Is(err, partition.ErrNoSpace) {
 		t.Errorf("no space: got %v", err)
+	}
+}
+
+// The texts have none of the causes' own words, so only the codes can tell them.
+func TestErrorKeepsItsCauseWhateverItsText(t *testing.T) {
+	for _, cause := range errorCauses {
+		sent := &remoteError{kind: partition.ErrUnavailable, cause: cause, text: "reworded"}
+		err := DecodeResponse(new(Write), join(EncodeResponse(new(Write), sent)))
+		if !errors.Is(err, cause) || !errors.Is(err, partition.ErrUnavailable) {
+			t.Errorf("got %#v, want ErrUnavailable with the cause %q", err, cause)
+		}
+	}
+}
+
+func TestResponseForLevel13HasOnlyTheTextOfACause(t *testing.T) {
+	encode := func(call Call, err error) []byte { return join(EncodeResponse(call, HideCauses(call, err))) }
+	for name, response := range map[string]func(error) []byte{
+		"a write": func(err error) []byte { return encode(new(Write), err) },
+		"a batch": func(err error) []byte { return encode(&Batch{Requests: []*partition.Request{{Err: err}}}, nil) },
+		"a step":  func(err error) []byte { return encode(&Steps{Steps: []*txn.Step{{Err: err}}}, nil) },
+	} {
+		for _, cause := range errorCauses {
+			got := response(fmt.Errorf("%w: %w", partition.ErrUnavailable, cause))
+			want := response(fmt.Errorf("%w: %v", partition.ErrUnavailable, cause))
+			if !bytes.Equal(got, want) {
+				t.Errorf("%s: got %q, want %q", name, got, want)
+			}
+		}
 	}
 }
 
