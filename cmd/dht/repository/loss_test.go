@@ -15,6 +15,7 @@ func TestDataLossIsDetectedBetweenRestorePoints(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		earlier, later, whyFull string
+		rolledBack              bool
 		want                    Loss
 	}{
 		"idle":                         {earlier: at(5, 10, 0), later: at(5, 10, 0)},
@@ -27,9 +28,11 @@ func TestDataLossIsDetectedBetweenRestorePoints(t *testing.T) {
 		"an old disk":                  {earlier: at(5, 10, 0), later: at(5, 8, 0), want: RolledBack},
 		"an old disk, with new writes": {earlier: at(5, 10, 0), later: at(7, 10, 0), want: RolledBack},
 		"all disks, in an older term":  {earlier: at(5, 10, 0), later: at(4, 99, 0), want: RolledBack},
-		"all disks, in the same term":  {earlier: at(5, 10, 0), later: at(5, 99, 0), whyFull: txn.WhyRolledBack, want: RolledBack},
+		"all disks, in the same term":  {earlier: at(5, 10, 0), later: at(5, 99, 0), rolledBack: true, want: RolledBack},
+		"the same, at level 13":        {earlier: at(5, 10, 0), later: at(5, 99, 0), whyFull: txn.WhyRolledBack, want: RolledBack},
 	} {
-		if got := lossBetween(&manifest{Position: c.earlier}, &client.Cut{Position: c.later, WhyFull: c.whyFull}); got != c.want {
+		cut := &client.Cut{Position: c.later, WhyFull: c.whyFull, RolledBack: c.rolledBack}
+		if got := lossBetween(&manifest{Position: c.earlier}, cut); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

@@ -49,10 +49,11 @@ type manifest struct {
 
 // fillState records a full backup's progress, up to and including one piece.
 type fillState struct {
-	Has      partitionSet `json:"partitions64"`
-	Keys     int          `json:"keys"`               // total keys in these partitions when each was first read
-	IsForced bool         `json:"forced,omitempty"`   // the backup was started with AddOptions.Full
-	WhyFull  string       `json:"why_full,omitempty"` // why an increment on the latest point was impossible
+	Has        partitionSet `json:"partitions64"`
+	Keys       int          `json:"keys"`                  // total keys in these partitions when each was first read
+	IsForced   bool         `json:"forced,omitempty"`      // the backup was started with AddOptions.Full
+	WhyFull    string       `json:"why_full,omitempty"`    // why an increment on the latest point was impossible
+	RolledBack bool         `json:"rolled_back,omitempty"` // the cluster had been rolled back to before the latest point
 }
 
 func (m *manifest) isPiece() bool { return m.Fill != nil }

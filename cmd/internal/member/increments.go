@@ -51,7 +51,7 @@ func (mb *Member) OpenIncrement(ctx context.Context, since string) (txn.Incremen
 	case earlier.Mark == 0:
 		increment.WhyFull = "the earlier backup was made without a Raft quorum"
 	case !mb.hasMark(earlier.Mark) && !failpoint.On(failpoint.TrustPositions):
-		increment.WhyFull = mb.explainMissingMark(earlier)
+		increment.WhyFull, increment.RolledBack = mb.explainMissingMark(earlier)
 	default:
 		increment.Since = earlier.Last
 	}
@@ -60,12 +60,12 @@ func (mb *Member) OpenIncrement(ctx context.Context, since string) (txn.Incremen
 
 // explainMissingMark says why Raft's state lacks the mark that an earlier backup recorded there. Marks are evicted
 // oldest first, so if an older mark still exists, the cluster must have been rolled back.
-func (mb *Member) explainMissingMark(earlier txn.CutPosition) string {
+func (mb *Member) explainMissingMark(earlier txn.CutPosition) (why string, rolledBack bool) {
 	marks := mb.Raft.BackupMarks()
 	if len(marks) > 0 && marks[0].Version < earlier.BegunAt() {
-		return txn.WhyRolledBack
+		return txn.WhyRolledBack, true
 	}
-	return "the cluster no longer has a record of the earlier backup, or was rolled back to before it"
+	return "the cluster no longer has a record of the earlier backup, or was rolled back to before it", false
 }
 
 // markFor returns the ID of a backup mark applied at ring version begunAt or later, or 0 if there is none. It first

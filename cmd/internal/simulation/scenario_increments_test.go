@@ -179,7 +179,7 @@ func pointAfterRollback(t *testing.T) (cost restorePointStats, err error) {
 func TestFullBackupIsTakenAfterWholeClusterIsRolledBack(t *testing.T) {
 	t.Parallel()
 	cost, err := pointAfterRollback(t)
-	if err != nil || cost.whyFull != txn.WhyRolledBack {
+	if err != nil || cost.whyFull != txn.WhyRolledBack || !cost.rolledBack {
 		t.Errorf("got %+v, %v", cost, err)
 	}
 }

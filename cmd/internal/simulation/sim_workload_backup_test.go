@@ -40,6 +40,7 @@ type savedRecord struct {
 // restorePointStats describes how much data a restore point needed.
 type restorePointStats struct {
 	whyFull        string
+	rolledBack     bool
 	whole, changed int // counts of partitions saved in full, and of partitions with changes
 	lines          int // records read from the changed partitions
 
@@ -66,6 +67,7 @@ func (ch *backupChain) add(name string, headers ...string) (cost restorePointSta
 		ID, Position   string
 		Views, Changes []string
 		WhyFull        string `json:"why_full"`
+		RolledBack     bool   `json:"rolled_back"`
 	}
 	if err := json.Unmarshal([]byte(resp.Body), &cut); err != nil {
 		return cost, errors.Join(errWrongPoint, err)
@@ -73,6 +75,7 @@ func (ch *backupChain) add(name string, headers ...string) (cost restorePointSta
 	defer client.Do("DELETE", "/dht/backup?id="+cut.ID, nil)
 
 	cost.whyFull = cut.WhyFull
+	cost.rolledBack = cut.RolledBack
 	next := make([]savedKeys, len(cut.Views))
 	for p, view := range cut.Views {
 		whole := make(savedKeys)
