@@ -14,13 +14,14 @@ import (
 
 // httpError is an error with the status of its response.
 type httpError struct {
-	status int
-	code   string // from package errcode; empty selects the default for status
-	line   int    // the transaction line that failed, starting at 1; 0 if not applicable
-	err    error
-	footer string // extra lines appended to a plain-text response
-	body   []byte // if not nil, sent instead of err's message; the handler sets the content headers
-	number *int64 // a counter's current value after a failed add; sent as the text body or as problem.Value
+	status  int
+	code    string // from package errcode; empty selects the default for status
+	subcode string // from package errcode; empty selects the subcode of err
+	line    int    // the transaction line that failed, starting at 1; 0 if not applicable
+	err     error
+	footer  string // extra lines appended to a plain-text response
+	body    []byte // if not nil, sent instead of err's message; the handler sets the content headers
+	number  *int64 // a counter's current value after a failed add; sent as the text body or as problem.Value
 }
 
 func (e *httpError) Error() string { return e.err.Error() }

@@ -1,9 +1,9 @@
 package httpapi
 
 import (
+	"fmt"
 	"net/http"
 
-	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 )
@@ -22,13 +22,12 @@ func (s *Server) health(check func() error) handler {
 			return httpErrorf(http.StatusServiceUnavailable, "not ready: use the address of the node itself to learn why")
 		}
 
-		reason := partition.Reason(err)
-		code := errcode.Unavailable
-		p := problemOf(err)
-		if p.Status == http.StatusServiceUnavailable {
-			code = p.Code
+		notReady := &httpError{status: http.StatusServiceUnavailable, err: fmt.Errorf("not ready: %s", partition.Reason(err))}
+		if p := problemOf(err); p.Status == http.StatusServiceUnavailable {
+			notReady.code = p.Code
+			notReady.subcode = p.Subcode
 		}
-		return codedErrorf(http.StatusServiceUnavailable, code, "not ready: %s", reason)
+		return notReady
 	}
 }
 

@@ -8,6 +8,7 @@ package errcode
 // The headers of an error.
 const (
 	Header           = "DHT-Error"            // the code
+	SubcodeHeader    = "DHT-Error-Subcode"    // the subcode, if the error has one
 	LineHeader       = "DHT-Error-Line"       // the transaction line that failed, starting at 1
 	PermissionHeader = "DHT-Error-Permission" // the permission that the client lacks, as in the tokens file
 )

@@ -64,19 +64,24 @@ func expectStallOnce(t *testing.T, args ...string) {
 
 func TestLeaveWarnsIfNodeStillAcceptsWrites(t *testing.T) {
 	t.Parallel()
-	for reason, wantWarning := range map[string]bool{
-		fmt.Sprint(admin.ErrLeft):                   true,
-		fmt.Sprint(admin.ErrLeft, admin.ErrRetired): false,
+	for _, c := range []struct {
+		subcode, reason string
+		wantWarning     bool
+	}{
+		{"", fmt.Sprint(admin.ErrLeft), true},
+		{errcode.Retired, fmt.Sprint(admin.ErrLeft), false},
+		{"", fmt.Sprint(admin.ErrLeft, admin.ErrRetired), false}, // as at level 13
 	} {
 		leaver := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/readyz" {
 				w.Header().Set(errcode.Header, errcode.LeftCluster)
-				http.Error(w, reason, http.StatusServiceUnavailable)
+				w.Header().Set(errcode.SubcodeHeader, c.subcode)
+				http.Error(w, c.reason, http.StatusServiceUnavailable)
 			}
 		}))
 		got := dht.Run(t, "", nil, "leave", "--addr", leaver.Listener.Addr().String())
-		if got.Status != cli.ExitOK || got.Stdout != "" || strings.Contains(got.Stderr, "still accepts writes") != wantWarning {
-			t.Errorf("%s: got %+v, want a warning: %t", reason, got, wantWarning)
+		if got.Status != cli.ExitOK || got.Stdout != "" || strings.Contains(got.Stderr, "still accepts writes") != c.wantWarning {
+			t.Errorf("%+v: got %+v", c, got)
 		}
 	}
 }

@@ -15,8 +15,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// nodeWithUnreadableKey returns a fake node that fails each line that has to read the key "bad".
-func nodeWithUnreadableKey(t *testing.T) *clitest.Node {
+// nodeWithUnreadableKey returns a fake node that fails each line that has to read the key "bad". problem has the JSON
+// members that describe the failure.
+func nodeWithUnreadableKey(t *testing.T, problem string) *clitest.Node {
 	var failures atomic.Int64
 	execute := func(o record.Operation) string {
 		isBlind := o.Op == "put" && o.IfMatch == "" && o.IfNoneMatch == ""
@@ -31,7 +32,7 @@ func nodeWithUnreadableKey(t *testing.T) *clitest.Node {
 			t.Error("the restore keeps reading the damaged key")
 			return `{"status":400}`
 		}
-		return fmt.Sprintf(`{"status":503,"key":"bad","detail":"%v: see dht status"}`, partition.ErrOnlyReplicaCorrupt)
+		return `{"status":503,"key":"bad",` + problem + `}`
 	}
 
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -54,6 +55,11 @@ func TestRestoreContinuesAfterUnreadableKey(t *testing.T) {
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
 	runAll(t, n, "put bad v", "put good v", "backup "+dir)
 
-	expectMessages(t, nodeWithUnreadableKey(t).Run(t, "", "restore", "--overwrite", dir), cli.ExitOK, "2 keys are now")
-	expectMessages(t, nodeWithUnreadableKey(t).Run(t, "", "restore", dir), cli.ExitError, "1 key is now", "damaged")
+	for _, problem := range []string{
+		`"subcode":"replica_corrupt","detail":"damaged"`,
+		fmt.Sprintf(`"detail":"%v: see dht status"`, partition.ErrOnlyReplicaCorrupt), // as at level 13
+	} {
+		expectMessages(t, nodeWithUnreadableKey(t, problem).Run(t, "", "restore", "--overwrite", dir), cli.ExitOK, "2 keys are now")
+		expectMessages(t, nodeWithUnreadableKey(t, problem).Run(t, "", "restore", dir), cli.ExitError, "1 key is now", "damaged")
+	}
 }
