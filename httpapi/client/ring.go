@@ -43,6 +43,10 @@ type Row struct {
 	Primary string   `json:"primary"`
 	InSync  []string `json:"in_sync"`
 	Target  []string `json:"target"` // where the replicas should be; the preferred primary comes first
+	// ResetAt and RolledBackAt are the ring versions at which an operator last gave up the partition's data, so that it
+	// restarted empty, or from a stale replica. They are 0 if that has never happened.
+	ResetAt      uint64 `json:"reset_at,omitempty"`
+	RolledBackAt uint64 `json:"rolled_back_at,omitempty"`
 }
 
 // Settled reports whether the in-sync set equals the target, and the preferred primary is the primary.

@@ -22,6 +22,7 @@ type streamPlan struct {
 	*layout
 	session    session           // the forked session that read the layout
 	partitions map[*member][]int // the partitions of each primary
+	lastLoss   uint64            // like layout.lostAt, but refreshLastLoss can update it
 }
 
 func (s session) planStreams(ctx context.Context) (*streamPlan, error) {
@@ -31,7 +32,8 @@ func (s session) planStreams(ctx context.Context) (*streamPlan, error) {
 	}
 
 	forked.waits = throttle(s.waits)
-	plan := &streamPlan{forked.cluster.layout.Load(), forked, make(map[*member][]int)}
+	l := forked.cluster.layout.Load()
+	plan := &streamPlan{layout: l, session: forked, partitions: make(map[*member][]int), lastLoss: l.lostAt}
 	if len(plan.primaries) == 0 {
 		return nil, &Error{Request: "GET " + ringPath, Err: errNoNode}
 	}
@@ -55,6 +57,17 @@ func (plan *streamPlan) newStream(first *member) *retrier {
 		forked.cluster.turnTo(forked.nodeAt(first.Address))
 	}
 	return forked.longRetrier()
+}
+
+// refreshLastLoss reads again when an operator last gave up data.
+func (plan *streamPlan) refreshLastLoss(ctx context.Context) error {
+	return plan.newStream(nil).run(ctx, func(ctx context.Context, node *attempt) error {
+		l, err := node.readLayout(ctx, retryTimeout)
+		if err == nil && l.cluster == plan.cluster {
+			plan.lastLoss = max(plan.lastLoss, l.lostAt)
+		}
+		return err
+	})
 }
 
 // hasLeft reports whether the cluster is a single node that has left another cluster. Only /readyz distinguishes such a

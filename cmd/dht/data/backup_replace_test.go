@@ -8,7 +8,9 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"pipelinedht/cmd/dht/cli"
@@ -59,23 +61,52 @@ func TestBackupWithoutTerminalReplacesOnlyItsPredecessor(t *testing.T) {
 	}
 }
 
-// A proxy makes the ring say that an operator has given up a partition.
-func TestBackupDoesNotReplaceFileFromBeforeLossOfData(t *testing.T) {
-	t.Parallel()
-	n := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "4")
+// proxyWithLoss returns a proxy for n, whose ring says that an operator has given up a partition. If isLate, the ring says so
+// only once a backup has asked for data.
+func proxyWithLoss(t *testing.T, n *clitest.Node, isLate bool) *clitest.Node {
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address})
+	server := httptest.NewUnstartedServer(proxy)
+	t.Cleanup(server.Close)
+
+	var isLost atomic.Bool
+	isLost.Store(!isLate)
 	proxy.ModifyResponse = func(resp *http.Response) error {
+		if path := resp.Request.URL.Path; path == "/dht/backup" || path == "/db" {
+			isLost.Store(true)
+		}
 		if resp.Request.URL.Path != "/dht/ring" {
 			return nil
 		}
-		ring, err := io.ReadAll(resp.Body)
-		resp.Body = io.NopCloser(strings.NewReader(strings.Replace(string(ring), `"primary":`, `"reset_at":7,"primary":`, 1)))
+
+		body, err := io.ReadAll(resp.Body)
+		ring := regexp.MustCompile(`"address":"[^"]*"`).ReplaceAllString(string(body), `"address":"`+server.Listener.Addr().String()+`"`)
+		if isLost.Load() {
+			ring = strings.Replace(ring, `"primary":`, `"reset_at":7,"primary":`, 1)
+		}
+		resp.Body = io.NopCloser(strings.NewReader(ring))
 		resp.Header.Del("Content-Length")
 		return err
 	}
-	server := httptest.NewServer(proxy)
-	defer server.Close()
-	afterLoss := dht.At(server.URL)
+	server.Start()
+	return dht.At(server.URL)
+}
+
+// A backup waits up to a minute for a partition whose nodes are down, and goes on once an operator gives it up.
+func TestBackupDoesNotReplaceFileIfDataIsGivenUpWhileItWaits(t *testing.T) {
+	t.Parallel()
+	n := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "4")
+	for _, flag := range []string{"--consistent=true", "--consistent=false"} {
+		args := []string{"backup", flag, filepath.Join(t.TempDir(), "nightly")}
+		expectMessages(t, n.Run(t, "", args...), cli.ExitOK)
+
+		expectMessages(t, proxyWithLoss(t, n, true).Run(t, "", args...), cli.ExitError, "has given up since")
+	}
+}
+
+func TestBackupDoesNotReplaceFileFromBeforeLossOfData(t *testing.T) {
+	t.Parallel()
+	n := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "4")
+	afterLoss := proxyWithLoss(t, n, false)
 	args := []string{"backup", "--consistent=false", filepath.Join(t.TempDir(), "nightly")}
 	expectMessages(t, n.Run(t, "", args...), cli.ExitOK)
 
