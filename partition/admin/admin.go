@@ -43,8 +43,7 @@ type JoinReport struct {
 
 // ForgetReport describes the effects of removing a peer by force.
 type ForgetReport struct {
-	Peer partition.Peer // the peer's state before the call
-	Lost int            // partitions whose data is lost
+	Lost int // partitions whose data is lost
 	// Gone reports whether the peer has already left the map. If not, it leaves once its replicas are rebuilt
 	// elsewhere.
 	Gone bool

@@ -17,7 +17,7 @@ import (
 func openTransferSource(t *testing.T) *Host {
 	h, closeAll := openTest(t, nil)
 	t.Cleanup(closeAll)
-	await(t, "the host is up", func() bool { return h.Status().Up })
+	await(t, "the host is up", func() bool { return h.router.Routes().Up })
 	return h
 }
 

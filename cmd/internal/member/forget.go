@@ -52,7 +52,7 @@ func (mb *Member) Forget(ctx context.Context, name string, loseData bool) (admin
 	})
 
 	after := mb.Raft.Map()
-	report := admin.ForgetReport{Peer: p, Gone: !after.HasPeer(p.ID)}
+	report := admin.ForgetReport{Gone: !after.HasPeer(p.ID)}
 	report.Lost = CountRows(after, func(row *partition.Row) bool { return row.ResetAt > before.Version })
 	report.RolledBack = CountRows(after, func(row *partition.Row) bool { return row.LostAt() > before.Version }) - report.Lost
 	if report.Lost+report.RolledBack > 0 {
@@ -66,7 +66,7 @@ func (mb *Member) forgetFounder(ctx context.Context, name string) (admin.ForgetR
 	if err := mb.Raft.Propose(ctx, &fsm.ForgetFounder{Name: name}); err != nil {
 		return admin.ForgetReport{}, forgetError(err, p, mb.Raft.Map())
 	}
-	return admin.ForgetReport{Peer: p, Gone: true}, nil
+	return admin.ForgetReport{Gone: true}, nil
 }
 
 // waitUntilDown returns the peer with that name or ID once it is marked down. It fails at once if the peer responds.
