@@ -22,7 +22,6 @@ var ErrNoSpace = errors.New("too little disk space: the conversion keeps the old
 // values are re-encoded. Records refer to each other only by slots, generations and timestamps, which do not change.
 type converter struct {
 	src         source
-	dst         *Store
 	b           *Batch
 	convertMeta func(name string, value []byte) ([]byte, error)
 	replicas    []CorruptReplica // all replicas in the catalog, with Err unset
@@ -79,7 +78,7 @@ func ConvertLegacy(
 	}
 	defer func() { err = errors.Join(err, dst.Close()) }()
 
-	c := &converter{src: pebbleSource{src, f}, dst: dst, b: dst.NewBatch(), convertMeta: convertMeta, log: o.Logger, lastReport: time.Now()}
+	c := &converter{src: pebbleSource{src, f}, b: dst.NewBatch(), convertMeta: convertMeta, log: o.Logger, lastReport: time.Now()}
 	return c.run()
 }
 
