@@ -132,6 +132,33 @@ func TestListingOmitsLargeValues(t *testing.T) {
 	})
 }
 
+// A page outlives its reads, so the store could reuse the memory of a value that was not copied.
+func TestListedValuesDoNotShareMemoryWithStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
+		defer w.close()
+		w.waitUntilPlaced(10 * time.Second)
+		w.setIndexed(true)
+		values := []string{"small", strings.Repeat("v", 20_000)}
+		for i, value := range values {
+			w.put(1, fmt.Sprint(i), value)
+		}
+
+		for range 2 {
+			page, err := w.node(1).List(t.Context(), partition.Listing{Values: true, Bytes: 1 << 20})
+			if err != nil || len(page.Items) != len(values) {
+				t.Fatalf("got %d keys, %v, want %d", len(page.Items), err, len(values))
+			}
+			for i, item := range page.Items {
+				if string(item.Record.Value) != values[i] {
+					t.Errorf("%s: got %.10q, want %.10q", item.Key, item.Record.Value, values[i])
+				}
+				clear(item.Record.Value)
+			}
+		}
+	})
+}
+
 // A delete that has not reached all replicas may still be undone, so until then its key exists.
 func TestListingKeepsKeyWithUncommittedDelete(t *testing.T) {
 	withAndWithoutIndex(t, threeNodes, func(t *testing.T, w *world) {
