@@ -3,8 +3,11 @@
 package limits_test
 
 import (
+	"bufio"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"os"
 	"strings"
 	"testing"
@@ -20,7 +23,21 @@ import (
 func TestFileDescriptorExhaustionIsSurvived(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
-	must(t, n.Put("k", "v")) // this connection stays open
+	// An http.Client may replace a connection at any time, and a new one would not be accepted.
+	open := slowClient(t, n, "")
+	responses := bufio.NewReader(open)
+	put := func() {
+		_, err := io.WriteString(open, "PUT /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv")
+		must(t, err)
+		resp, err := http.ReadResponse(responses, nil)
+		must(t, err)
+		must(t, resp.Body.Close())
+		if resp.StatusCode != http.StatusOK {
+			t.Fatalf("a put on the open connection got %s, want 200", resp.Status)
+		}
+	}
+	put()
+
 	held, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", n.PID()))
 	must(t, err)
 	few := unix.Rlimit{Cur: uint64(len(held)) + 10, Max: uint64(len(held)) + 10}
@@ -32,7 +49,7 @@ func TestFileDescriptorExhaustionIsSurvived(t *testing.T) {
 		crowd = append(crowd, c)
 	}
 	for range 20 {
-		must(t, n.Put("k", "v"))
+		put()
 	}
 	for _, c := range crowd {
 		c.Close()
