@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -253,11 +254,47 @@ func TestBrowserResendingWriteDoesNotUndoLaterWrite(t *testing.T) {
 	}))
 	d, dst := front.openDriver(t, address.URL), target{Nodes: []string{}}
 
-	for call, with := range map[string]args{"put": {"key": "k", "value": "earlier"}, "delete": {"key": "k"}} {
+	for _, test := range []struct {
+		call string
+		with args
+	}{
+		{"put", args{"key": "k", "value": "earlier"}},
+		{"delete", args{"key": "k"}},
+		{"batch", args{"operations": []args{{"op": "put", "key": "k", "value": "earlier"}}}},
+		{"batch", args{"operations": []args{{"op": "delete", "key": "k"}}}},
+	} {
 		breaksNext.Store(true)
-		_, end := d.do(t, dst, call, with)
+		_, end := d.do(t, dst, test.call, test.with)
 		if got, _, err := n.Get("k"); end != "" || got != "later" {
-			t.Errorf("%s has ended with %q, and left %q, %v, want no error and the later write", call, end, got, err)
+			t.Errorf("%v has ended with %q, and left %q, %v, want no error and the later write", test, end, got, err)
 		}
 	}
+}
+
+// A page sends each write of a batch by itself. That must change neither the results, nor the order for one key.
+func TestBrowserBatchReturnsEachResultInOrder(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	var front balancer
+	front.node.Store(n)
+	d, dst := front.openDriver(t, harness.NewServer(t, &front).URL), target{Nodes: []string{}}
+
+	large := strings.Repeat("v", 2<<20) // too large for a transaction
+	results, end := d.do(t, dst, "failed-batch", args{"operations": []args{
+		{"op": "add", "key": "sum", "by": 2},
+		{"op": "add", "key": "sum", "by": 3},
+		{"op": "add", "key": "sum", "by": 1, "max": 5},
+		{"op": "put", "key": "large", "value": large},
+		{"op": "put", "key": "..", "value": "dots"},
+		{"op": "get", "key": ".."},
+		{"op": "add", "key": "large"},
+		{"op": "put", "key": "sum", "value": "0", "absent": true},
+		{"op": "delete", "key": "missing"},
+		{"op": "delete", "key": ".."},
+	}})
+	const want = `[2,5,"CheckFailed",V,V,{"key":"..","value":"dots","version":V,"ttl":null},"TableError","ConditionFailed",false,true]`
+	if got := regexp.MustCompile(`\d{9,}`).ReplaceAllString(results, "V"); got != want || !strings.HasPrefix(end, "Unknown") {
+		t.Errorf("got %s and the error %q, want %s and Unknown", got, end, want)
+	}
+	harness.VerifyValues(t, harness.Pairs{"sum": "5", "large": large}, n)
 }
