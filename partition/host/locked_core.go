@@ -21,8 +21,6 @@ type lockedCore struct {
 	cfg        *Config
 	clock      func() health.Instant // reads the monotonic clock through leaseClock, which detects stalls
 	leaseClock *leaseClock
-	// initialTTLTime estimates the TTL clock from the trusted wall clock, as a node that started now would.
-	initialTTLTime func() partition.Time
 	// deliver passes the core's output to the I/O workers (Host.dispatch).
 	deliver func(replica.Ready)
 
@@ -54,14 +52,11 @@ func newLockedCore(cfg *Config, found []storage.Replica, offset int64, deliver f
 		protocol.MaxChangefeedRecords = 256
 	}
 
-	timeAtStart := func() partition.Time {
-		return partition.Time(cfg.TrustedWallClock().UnixMicro() + offset - ttlOffsetTolerance)
-	}
-	protocol.Time = timeAtStart()
+	protocol.Time = partition.Time(cfg.TrustedWallClock().UnixMicro() + offset - ttlOffsetTolerance)
 
 	leases := newLeaseClock(cfg)
 	return &lockedCore{
-		cfg: cfg, initialTTLTime: timeAtStart, clock: leases.read, leaseClock: leases, deliver: deliver,
+		cfg: cfg, clock: leases.read, leaseClock: leases, deliver: deliver,
 		node:     replica.New(protocol, positions, leases.monotonic()),
 		inflight: inflightOps{byTicket: make(map[replica.Ticket]*inflightOp)},
 		watched:  make(watched),
@@ -89,9 +84,8 @@ func (c *lockedCore) checkClockStallLocked() {
 	stalls := c.leaseClock.stalls.Load()
 	if stalls != c.seenStalls {
 		c.seenStalls = stalls
-		now := c.leaseClock.monotonic()
-		c.stalls.Record(now)
-		c.node.ReportClockStall(c.initialTTLTime(), now)
+		c.stalls.Record(c.leaseClock.monotonic())
+		c.node.ReportClockStall()
 	}
 }
 

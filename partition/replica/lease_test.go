@@ -73,7 +73,7 @@ func TestHeartbeatCarriesLatestRingVersion(t *testing.T) {
 // machine. So the time in the grant says nothing about the takeover delay.
 func TestLeaseGrantForEarlierIncarnationIsIgnored(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
-	n.ReportClockStall(0, start)
+	n.ReportClockStall()
 	n.SetMap(inSync(1, 2), start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start.Add(-time.Second), MinVersion: 9}, start)

@@ -150,6 +150,59 @@ func TestOneWrongClockIsOutvotedAfterFullOutage(t *testing.T) {
 	}
 }
 
+// All nodes lose power for ten minutes, and boot with the same error of their clocks. Then one clock steps far ahead, and later
+// the others are corrected. Only a time that most clocks reach may expire keys.
+func TestWallClockStepAfterFullOutageCountsOnlyIfMostClocksAgree(t *testing.T) {
+	t.Parallel()
+	const outage = 10 * time.Minute
+	for name, test := range map[string]struct {
+		wrong string        // any node may be the one that resumes the TTL clock
+		after time.Duration // 0: the node has compared its clock, but not yet resumed the TTL clock
+	}{
+		"a at once": {"a", 0},
+		"a later":   {"a", 10 * time.Second},
+		"b later":   {"b", 10 * time.Second},
+		"c later":   {"c", 10 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := memoryDir(t)
+			runSim(t, func(c *cluster) {
+				m := startMachines(c, dir, "a", "b", "c")
+				m.formCluster(m.names...)
+				c.putWithTTL("a", "lock", outage/2)
+				c.putWithTTL("a", "session", time.Hour)
+
+				start := m.powerOff(m.names)
+				time.Sleep(outage)
+				for _, name := range m.names {
+					c.setClock(name, -outage+time.Second)
+					start(name)
+				}
+				for _, name := range m.names {
+					c.awaitReady(c.node(name))
+				}
+
+				time.Sleep(test.after)
+				c.setClock(test.wrong, 2*time.Hour)
+				time.Sleep(10 * time.Second)
+				c.expectAll([]string{"lock", "session"}, "v", m.names...)
+
+				for _, name := range m.names {
+					if name != test.wrong {
+						c.setClock(name, 0)
+					}
+				}
+				time.Sleep(10 * time.Second)
+				c.expect("lock", "-", m.names...)
+				c.expect("session", "v", m.names...)
+
+				m.powerCycle(m.names, outage) // the one clock is still wrong
+				c.expect("session", "v", m.names...)
+			})
+		})
+	}
+}
+
 // A forward step of the wall clock soon after a full outage can correct the TTL clock, but not if it merely undoes a
 // backward step.
 func TestClockThatFallsBehindAndReturnsAfterFullOutageExpiresNoKey(t *testing.T) {
