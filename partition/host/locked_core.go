@@ -52,7 +52,7 @@ func newLockedCore(cfg *Config, found []storage.Replica, offset int64, deliver f
 		protocol.MaxChangefeedRecords = 256
 	}
 
-	protocol.Time = partition.Time(cfg.TrustedWallClock().UnixMicro() + offset - ttlOffsetTolerance)
+	protocol.Time = partition.Time(cfg.ComparedWallClock().UnixMicro() + offset - ttlOffsetTolerance)
 
 	leases := newLeaseClock(cfg)
 	return &lockedCore{

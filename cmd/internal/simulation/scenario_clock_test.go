@@ -3,6 +3,7 @@ package simulation
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -201,6 +202,96 @@ func TestWallClockStepAfterFullOutageCountsOnlyIfMostClocksAgree(t *testing.T) {
 			})
 		})
 	}
+}
+
+// After a full outage, a node compares its clock with its peers', and then waits for Raft's election. Its clock steps meanwhile.
+func TestWallClockStepDuringElectionAfterFullOutageExpiresNoKey(t *testing.T) {
+	t.Parallel()
+	for _, wrong := range []string{"a", "b", "c"} {
+		t.Run(wrong, func(t *testing.T) {
+			dir := memoryDir(t)
+			runSim(t, func(c *cluster) {
+				m := startMachines(c, dir, "a", "b", "c")
+				m.formCluster(m.names...)
+				c.putWithTTL("a", "session", time.Hour)
+
+				start := m.powerOff(m.names)
+				time.Sleep(time.Minute)
+				for _, name := range m.names {
+					start(name)
+				}
+				time.Sleep(300 * time.Millisecond)
+				c.setClock(wrong, 2*time.Hour)
+
+				time.Sleep(20 * time.Second)
+				c.expect("session", "v", m.names...)
+			})
+		})
+	}
+}
+
+// After a full outage, one clock steps ahead, and is outvoted. Then the other nodes go down, and return without a usable clock.
+func TestOutvotedWallClockStepExpiresNoKeyWhilePeersHaveNoEstimate(t *testing.T) {
+	t.Parallel()
+	for _, names := range [][]string{{"a", "b"}, {"a", "b", "c"}} {
+		for i, wrong := range names {
+			t.Run(fmt.Sprintf("%s of %d", wrong, len(names)), func(t *testing.T) {
+				dir := memoryDir(t)
+				runSim(t, func(c *cluster) {
+					m := startMachines(c, dir, names...)
+					c.joinFirst(names)
+					c.putWithTTL("a", "session", time.Hour)
+					m.powerCycle(names, time.Minute)
+					c.expect("session", "v", names...)
+					c.setClock(wrong, 2*time.Hour)
+
+					others := slices.Delete(slices.Clone(names), i, i+1)
+					start := m.powerOff(others)
+					time.Sleep(5 * time.Second)
+					c.justBooted = true
+					for _, name := range others {
+						c.setClock(name, -8*year)
+						start(name)
+					}
+					time.Sleep(5 * time.Second)
+					for _, name := range others {
+						c.setClock(name, 0)
+					}
+
+					time.Sleep(20 * time.Second)
+					c.expect("session", "v", names...)
+				})
+			})
+		}
+	}
+}
+
+// Two of three nodes return from a full outage with clocks that are behind. Their correction suffices.
+func TestWallClockCorrectionAfterFullOutageCountsWithOneNodeDead(t *testing.T) {
+	t.Parallel()
+	const outage = 10 * time.Minute
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, dir, "a", "b", "c")
+		m.formCluster(m.names...)
+		c.putWithTTL("a", "lock", outage/2)
+		c.putWithTTL("a", "session", time.Hour)
+
+		start := m.powerOff(m.names)
+		time.Sleep(outage)
+		for _, name := range []string{"a", "b"} {
+			c.setClock(name, -outage+time.Second)
+			start(name)
+		}
+		time.Sleep(20 * time.Second)
+		c.expect("lock", "v", "a", "b")
+
+		c.setClock("a", 0)
+		c.setClock("b", 0)
+		time.Sleep(10 * time.Second)
+		c.expect("lock", "-", "a", "b")
+		c.expect("session", "v", "a", "b")
+	})
 }
 
 // A forward step of the wall clock soon after a full outage can correct the TTL clock, but not if it merely undoes a
