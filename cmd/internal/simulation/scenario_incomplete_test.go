@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -52,7 +53,13 @@ func TestRequestsForMissingKeysFailUntilJoinerHasImportedItsKeys(t *testing.T) {
 		c.expectAll([]string{"present", "plain"}, "v", "a")
 
 		heal()
-		harness.Must(t, <-joined)
+		if err := <-joined; !errors.Is(err, partition.ErrUnknown) { // without a quorum the request may end, but the join continues
+			harness.Must(t, err)
+		}
+		c.eventually(time.Minute, "imported", func() error {
+			_, err := read(ctx, c.node("a"), "absent")
+			return err
+		})
 		c.expect(pending, "100", abc...)
 		c.expect("absent", "-", abc...)
 	})
