@@ -10,7 +10,7 @@ import (
 
 // source is a small module. The tests change it by replacing text.
 var source = map[string]string{
-	"go.mod": "module pipelinedht\ngo 1.26",
+	"go.mod": "module pipelinedht\ngo 1.27",
 	"partition/p.go": `package partition
 		// import
 		const ZoneLevel = 3

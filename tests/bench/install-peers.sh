@@ -9,6 +9,6 @@ if [ ! -x "$bin/etcd" ]; then
 	trap 'rm -rf "$module"' EXIT
 	cd "$module"
 	go mod init peers
-	go get "$etcd@v3.7.4"
+	go get "$etcd@v3.7.5"
 	go build -o "$bin/etcd" "$etcd"
 fi

@@ -55,16 +55,16 @@ func TestMakeSelectsSupportedGoUnlessUserHasChosen(t *testing.T) {
 		installed, environment, argument, want string
 		warns                                  bool
 	}{
-		{installed: "go1.26.0", want: "go1.26.0"},
+		{installed: "go1.27.0", want: "go1.27.0"},
 		{installed: "go1.27.99", want: "go1.27.99"},
-		{installed: "go1.28.0", want: "go1.27.3"},
-		{installed: "go1.28rc1", want: "go1.27.3"},
-		{installed: "devel go1.100-f3b1c2 Tue Jan 5", want: "go1.27.3"},
-		{installed: "go1.28.0", environment: "GOTOOLCHAIN=auto", want: "go1.27.3"},
+		{installed: "go1.28.0", want: "go1.27.5"},
+		{installed: "go1.28rc1", want: "go1.27.5"},
+		{installed: "devel go1.100-f3b1c2 Tue Jan 5", want: "go1.27.5"},
+		{installed: "go1.28.0", environment: "GOTOOLCHAIN=auto", want: "go1.27.5"},
 
-		{installed: "go1.28.0", environment: "GOTOOLCHAIN=go1.26.5", want: "go1.26.5"},
-		{installed: "go1.28.0", environment: "SAVED=go1.26.5", want: "go1.26.5"},
-		{installed: "go1.28.0", argument: "GOTOOLCHAIN=go1.26.5", want: "go1.26.5"},
+		{installed: "go1.28.0", environment: "GOTOOLCHAIN=go1.27.1", want: "go1.27.1"},
+		{installed: "go1.28.0", environment: "SAVED=go1.27.1", want: "go1.27.1"},
+		{installed: "go1.28.0", argument: "GOTOOLCHAIN=go1.27.1", want: "go1.27.1"},
 		{installed: "go1.28.0", environment: "GOTOOLCHAIN=local", want: "go1.28.0", warns: true},
 		{installed: "go1.28.0", environment: "SAVED=local", want: "go1.28.0", warns: true},
 		{installed: "go1.28.0", argument: "GO=other-go", want: "go1.28.0", warns: true},
@@ -80,8 +80,8 @@ func TestMakeDistEndsWithWarningIfGoLacksSecurityPatches(t *testing.T) {
 	run := makeWithFakeGo(t)
 	advice := regexp.MustCompile(`WARNING: .* GOTOOLCHAIN=(go1\.\d+)\.\d+ make dist.*\n$`)
 	for installed, want := range map[string]string{
-		"go1.26.8": "go1.26", "go1.27.0 X:nodwarf5": "go1.27", "go1.27rc2": "go1.27",
-		"go1.26.100": "", "go1.27.3": "", "go1.28.0": "",
+		"go1.27.4": "go1.27", "go1.27.0 X:nodwarf5": "go1.27", "go1.27rc2": "go1.27",
+		"go1.27.100": "", "go1.27.5": "", "go1.28.0": "",
 	} {
 		var got string
 		if match := advice.FindStringSubmatch(run([]string{"INSTALLED=" + installed}, "--dry-run", "dist")); match != nil {
