@@ -1,7 +1,7 @@
 // Writes the folder build of the npm package: the type declarations, and a CommonJS copy of the modules. npm runs it as the
 // script "prepare", with tsc in PATH.
 //
-// The copy is for loaders that cannot require a module, such as Jest and Node 18. The conditions in package.json give all others
+// The copy is for loaders that cannot require a module, such as Jest. The conditions in package.json give all others
 // the modules, so that a program that mixes import and require has each class once. For the same reason both share one set of
 // declarations. They count as CommonJS, which TypeScript lets either kind of file import.
 
@@ -12,7 +12,7 @@ const source = "httpapi/client/javascript"
 
 /** @param {string} line */
 function tsc(line) {
-	execSync(`tsc --target es2022 --lib es2022,dom --skipDefaultLibCheck --outDir build ${line}`, { stdio: "inherit" })
+	execSync(`tsc --target es2026 --lib es2026,dom --skipDefaultLibCheck --outDir build ${line}`, { stdio: "inherit" })
 }
 
 tsc(`--strict --checkJs --declaration --emitDeclarationOnly ${source}/dht.js`)
@@ -23,7 +23,7 @@ tsc(`--allowJs --noCheck --module commonjs --esModuleInterop ${source}/node.js $
 writeFileSync("build/package.json", JSON.stringify({ type: "commonjs" }))
 
 // Some tools resolve the "require" condition although the program can load ES modules, so its target tries the ES module first.
-// Otherwise esbuild with --conditions would define each class twice, and @vercel/nft would omit the files that Node 20 loads.
+// Otherwise esbuild with --conditions would define each class twice, and @vercel/nft would omit the files that Node loads.
 for (const entry of ["dht", "node", "express"]) {
 	writeFileSync(`build/require-${entry}.js`, `try {
 	module.exports = require("../${source}/${entry}.js")

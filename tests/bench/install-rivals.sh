@@ -30,4 +30,4 @@ if [ ! -x "$rivals/bin/postgres" ]; then
 	if command -v micromamba >/dev/null; then from_conda_forge; else from_debian; fi
 fi
 [ -d bin/node_modules/express ] || npm install --prefix bin --no-save --no-audit --no-fund --ignore-scripts pg@8.23.1 ioredis@6.2.0 \
-	express@5.3.0 express-session@1.19.0 connect-pg-simple@10.0.0 connect-redis@9.0.0 redis@5.12.5
+	express@5.3.0 express-session@1.19.0 connect-pg-simple@10.0.0 connect-redis@11.0.0 redis@6.4.0

@@ -68,6 +68,6 @@ func (p project) expect(want, name string, args ...string) {
 // compile checks a TypeScript program and its imports strictly, and writes the JavaScript beside them.
 func (p project) compile(programs ...string) {
 	p.t.Helper()
-	options := []string{"--strict", "--noUnusedLocals", "--skipDefaultLibCheck", "--module", "nodenext", "--target", "es2022"}
+	options := []string{"--strict", "--noUnusedLocals", "--skipDefaultLibCheck", "--module", "nodenext", "--target", "es2026"}
 	p.run("tsc", append(options, programs...)...)
 }

@@ -242,7 +242,7 @@ func TestTypeScriptAcceptsUpdateCallbackReturningDifferentKeys(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "tsc", "--strict", "--noEmit", "--allowJs", "--skipLibCheck",
-		"--module", "nodenext", "--target", "es2022", "testdata/types.mts")
+		"--module", "nodenext", "--target", "es2026", "testdata/types.mts")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
