@@ -212,7 +212,7 @@ func observeBatch(ctx context.Context, lines []*kv.BatchOp, start time.Time) {
 // observeAbort reports the error that ended a batch early. The response status is already 200, so finish cannot see the
 // error.
 func observeAbort(ctx context.Context, err error) {
-	observeBatch(ctx, []*kv.BatchOp{{Request: partition.Request{Err: err}}}, time.Now())
+	observeBatch(ctx, []*kv.BatchOp{{Err: err}}, time.Now())
 }
 
 // observeTransaction reports the operations of a transaction that began at start. Unless the transaction committed,

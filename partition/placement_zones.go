@@ -67,7 +67,7 @@ func (p *planner) findZones(m *Map) {
 		if !known {
 			z = len(p.zones)
 			zones[names[id]] = z
-			p.zones = append(p.zones, zone{placement: placement{nodes: []NodeID{unassigned}}, members: []int{unassigned}})
+			p.zones = append(p.zones, zone{nodes: []NodeID{unassigned}, members: []int{unassigned}})
 		}
 
 		p.zone[n] = z

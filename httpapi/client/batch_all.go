@@ -71,7 +71,7 @@ func answeredResult(o *Op, a record.Answer) Result {
 func unansweredResult(o *Op, err error, mayBeSent bool) Result {
 	failure := copyError(batchAllName, err)
 	failure.Unknown = failure.Unknown && mayBeSent && o.Op != "get"
-	return Result{record.Answer{Record: record.Record{Key: o.Key}, Unknown: failure.Unknown}, failure}
+	return Result{record.Answer{Key: o.Key, Unknown: failure.Unknown}, failure}
 }
 
 // batchError returns one failure in results with the outcome of the whole batch, or nil if there is no failure.

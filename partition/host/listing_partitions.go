@@ -138,10 +138,10 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) 
 	slot := ls.replicas.slot(s.Partition)
 	rest, ok := rangeAfter(l, s.After)
 	if slot == noSlot || !ok {
-		return partitionRead{rangeRead: rangeRead{rest: rest}, exhausted: !ok}
+		return partitionRead{rest: rest, exhausted: !ok}
 	}
 
-	read := partitionRead{rangeRead: rangeRead{rest: rest}}
+	read := partitionRead{rest: rest}
 	maxValue := eagerValueLimit(l)
 	var folder []byte // the common prefix of the last key
 	take := func(r cachedRecord) (more bool) {

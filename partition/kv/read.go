@@ -36,7 +36,7 @@ func (s *Service) read(ctx context.Context, key string, wanted func(partition.Ti
 				beforeWait()
 			}
 			if err := v.memory.Grow(ctx, size); err != nil {
-				return Value{Result: partition.Result{Info: v.Info}}, err
+				return Value{Info: v.Info}, err
 			}
 		}
 

@@ -95,7 +95,7 @@ func (t *Trace) Waits() []Wait {
 // Longest returns the wait that explains most of the time that the request took.
 func (t *Trace) Longest(took time.Duration) Wait {
 	waits := t.Waits()
-	rest := Wait{Cause: Cause{What: Unexplained}, Took: took}
+	rest := Wait{What: Unexplained, Took: took}
 	explained := make(map[string]time.Duration) // by primary
 	for _, w := range waits {
 		if w.Stage == AtPrimary {

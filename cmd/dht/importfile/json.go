@@ -61,7 +61,7 @@ func (r *objectReader) readObject() error {
 	line := r.line
 	text, err := r.value()
 	if err == errTooLarge {
-		return r.emit(Row{Position: Position{Line: line}, Err: err})
+		return r.emit(Row{Line: line, Err: err})
 	}
 	if err != nil {
 		return err
@@ -95,7 +95,7 @@ func readMap(in *bufio.Reader, o *Options, emit func(Row) error) error {
 
 	s := newJSONScanner(in, o)
 	err := s.eachMember(func(name string, line int) error {
-		row := Row{Position: Position{Line: line}}
+		row := Row{Line: line}
 		row.Op.Key = name
 		raw, err := s.value()
 		switch {

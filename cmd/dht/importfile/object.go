@@ -25,7 +25,7 @@ type object struct {
 // objectRow converts a JSON object into a row. If o.Key is set, that field is the key. Otherwise the object must be a
 // record, in the format of dht export.
 func objectRow(line int, text []byte, o *Options) Row {
-	row := Row{Position: Position{Line: line}}
+	row := Row{Line: line}
 	if o.Key == "" {
 		row.Op, row.Err = importRecord(text, o)
 	} else {

@@ -33,7 +33,7 @@ func readRecords(in *bufio.Reader, o *Options, emit func(Row) error) error {
 		case err == lines.ErrTooLong:
 			return &LongLineError{Line: number}
 		case err == errTooLarge:
-			row = Row{Position: Position{Line: number}, Err: err}
+			row = Row{Line: number, Err: err}
 		case err != nil && !isLast:
 			return err
 		case len(text) == 0:

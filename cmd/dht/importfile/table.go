@@ -124,7 +124,7 @@ func (t *table) read(in *bufio.Reader, o *Options, emit func(Row) error) error {
 			continue
 		}
 
-		last = Row{Position: Position{Line: row.line}}
+		last = Row{Line: row.line}
 		last.Op.Record, last.Err = t.record(&row, o)
 		if last.Err == nil {
 			t.reportChanges(&row, last.Op.Key, o)

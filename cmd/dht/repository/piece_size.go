@@ -80,7 +80,7 @@ type pieceWriter struct {
 }
 
 func newPieceWriter(out io.Writer, m *manifest, o AddOptions) *pieceWriter {
-	return &pieceWriter{meteredWriter: meteredWriter{out: out}, options: o, manifest: m, earlier: slices.Clone(m.Fill.Has), start: time.Now()}
+	return &pieceWriter{out: out, options: o, manifest: m, earlier: slices.Clone(m.Fill.Has), start: time.Now()}
 }
 
 // Lacks implements backupfile.Piece.

@@ -93,7 +93,7 @@ func (v *txnVerification) execute(ctx context.Context, node verifiedNode, t *lin
 	if t.Plain { // outside transactions, the workload only reads
 		var value client.Value
 		value, err = node.Get(ctx, t.Ops[0].Key)
-		answers = []record.Answer{{Record: record.Record{Value: value.Bytes, Version: uint64(value.Version)}}}
+		answers = []record.Answer{{Value: value.Bytes, Version: uint64(value.Version)}}
 	} else {
 		answers, err = node.Atomic(ctx, v.operations(t.Ops))
 	}
@@ -118,7 +118,7 @@ func (v *txnVerification) execute(ctx context.Context, node verifiedNode, t *lin
 func (v *txnVerification) operations(ops []lincheck.Op) []record.Operation {
 	lines := make([]record.Operation, len(ops))
 	for i, op := range ops {
-		line := record.Operation{Op: "get", Record: record.Record{Key: op.Key}}
+		line := record.Operation{Op: "get", Key: op.Key}
 		if op.If != nil {
 			line.Op = "check"
 			line.IfMatch = op.If.Tag

@@ -48,7 +48,7 @@ func (s *Server) Usage() kv.ConnectionUsage {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return kv.ConnectionUsage{
-		LimitUsage: kv.LimitUsage{Size: int64(c.limitLocked()), Used: int64(c.countedLocked()), Rejected: c.evictions.total},
+		Size: int64(c.limitLocked()), Used: int64(c.countedLocked()), Rejected: c.evictions.total,
 		IsEvicting: c.evictions.areOngoing(time.Now()),
 	}
 }
