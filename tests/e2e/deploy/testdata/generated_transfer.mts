@@ -7,7 +7,7 @@ import type { Answer, Operation } from "./generated/types.gen.js"
 declare const process: { argv: string[] }
 
 client.setConfig({ baseUrl: process.argv[2], headers: { Authorization: `Bearer ${process.argv[3]}` } })
-const cluster = (await ready()).response.headers.get("DHT-Cluster") ?? "missing"
+const cluster = (await ready()).response?.headers.get("DHT-Cluster") ?? "missing"
 
 /** Sends a transaction, or a batch if there is no idempotency key, and prints the results. */
 async function send(label: string, operations: Operation[], idempotencyKey?: string): Promise<void> {
@@ -21,7 +21,7 @@ async function send(label: string, operations: Operation[], idempotencyKey?: str
 
 	const answers: Answer[] = (data ?? String(error)).trim().split("\n").map(line => JSON.parse(line))
 	const results = answers.map(answer => answer.code ?? answer.value ?? "ok")
-	console.log(label, response.status, results.join(), response.headers.get("DHT-Repeated") ?? "false")
+	console.log(label, response?.status, results.join(), response?.headers.get("DHT-Repeated") ?? "false")
 }
 
 function transfer(amount: number): Operation[] {
