@@ -4,11 +4,13 @@ import assert from "node:assert/strict"
 import { createPrivateKey } from "node:crypto"
 import { once } from "node:events"
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs"
+import http2 from "node:http2"
 import net from "node:net"
 import { test } from "node:test"
 import tls from "node:tls"
 
 import { Balancer } from "../balancer.js"
+import { sendByFetch } from "../network.js"
 import { Nodes } from "../nodes.js"
 import { Token } from "../token.js"
 import { connectTLS, optionsForTLS } from "../tlsfiles.js"
@@ -132,4 +134,25 @@ test("accepts a plain private key whose comment mentions encryption", () => {
 	Object.assign(process.env, { DHT_CERT: file("client.crt"), DHT_KEY: file("commented.key") })
 
 	assert.equal(String(optionsForTLS().key), text)
+})
+
+test("fetch uses HTTP/1.1 and the program's dispatcher when a proxy offers HTTP/2", async t => {
+	const trusted = tls.getCACertificates()
+	tls.setDefaultCACertificates([readFileSync(file("ca.crt"), "utf8")])
+	t.after(() => tls.setDefaultCACertificates(trusted))
+	const options = { cert: readFileSync(file("client.crt")), key: readFileSync(file("client.key")), allowHTTP1: true }
+	const proxy = http2.createSecureServer(options, (request, response) => response.end(request.httpVersion))
+	proxy.on("secureConnection", socket => t.after(() => socket.destroy()))
+	t.after(() => proxy.close())
+	await once(proxy.listen(0, "127.0.0.1"), "listening")
+	const get = async () => {
+		const reply = await sendByFetch(`https://localhost:${proxy.address().port}`, { method: "GET", path: "/", headers: {} }, {})
+		return Buffer.from(await reply.read()).toString()
+	}
+
+	assert.equal(await get(), "1.1")
+
+	const dispatch = t.mock.method(globalThis[Symbol.for("undici.globalDispatcher.2")], "dispatch")
+	assert.equal(await get(), "1.1")
+	assert.equal(dispatch.mock.callCount(), 1)
 })
