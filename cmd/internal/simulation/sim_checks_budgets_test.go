@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -40,6 +41,11 @@ func (c *cluster) findBudgets() budgets {
 		found.search(name+".host", reflect.ValueOf(n.Membership().Host()), seen)
 	}
 	return found
+}
+
+func hasRaceDetector() bool {
+	build, _ := debug.ReadBuildInfo()
+	return slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
 // visit is a pointer that search has followed. A struct and its first field have the same address.

@@ -112,7 +112,10 @@ func runSeed(t *testing.T, seed uint64, f func(c *cluster)) (violations []linche
 			for _, user := range c.clients {
 				user.Close()
 			}
-			budgets := c.findBudgets()
+			var budgets budgets
+			if !hasRaceDetector() { // it would report the search, because a timer that fires later does not synchronize with it
+				budgets = c.findBudgets()
+			}
 			for name := range c.nodes {
 				c.stop(name)
 			}
