@@ -1,6 +1,8 @@
 package storagetest
 
 import (
+	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -60,11 +62,23 @@ func (f *coldFile) ReadAt(p []byte, off int64) (int, error) {
 	aheadEnd := f.aheadEnd.Load()
 	wasReadAhead := aheadEnd-readAheadBytes <= off && end <= aheadEnd
 
-	if !wasReadAhead && f.disk.IsCold.Load() {
+	if !wasReadAhead && f.disk.IsCold.Load() && !holdsPebbleMutex() {
 		time.Sleep(f.disk.enqueue())
 		if isSequential {
 			f.aheadEnd.Store(off + readAheadBytes)
 		}
 	}
 	return f.File.ReadAt(p, off)
+}
+
+// holdsPebbleMutex reports whether the caller reads while Pebble changes its set of tables, as Excise does. Such a read must
+// not be delayed, because simulated time stands still while another goroutine waits for that mutex.
+func holdsPebbleMutex() bool {
+	var callers [64]uintptr
+	for _, caller := range callers[:runtime.Callers(0, callers[:])] {
+		if strings.HasSuffix(runtime.FuncForPC(caller-1).Name(), ".UpdateVersionLocked") {
+			return true
+		}
+	}
+	return false
 }
