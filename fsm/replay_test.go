@@ -20,6 +20,7 @@ func TestLogsOfEachLevelReplayUnchanged(t *testing.T) {
 		6:  0xe0fdee20,
 		13: 0xe0fdee20,
 		14: 0x49d3ff90,
+		15: 0x49d3ff90,
 	}
 	if _, ok := checksums[partition.NewestLevel]; !ok {
 		t.Errorf("add a checksum for level %d", partition.NewestLevel)

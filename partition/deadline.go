@@ -2,9 +2,6 @@ package partition
 
 import "fmt"
 
-// DeadlineLevel adds Op.Deadline.
-const DeadlineLevel Level = 14
-
 // ErrDeadline means that an attempt reached its primary after Op.Deadline, and had no effect.
 var ErrDeadline = fmt.Errorf("%w: the write's deadline has passed", ErrUnavailable)
 

@@ -12,11 +12,9 @@ var (
 	ErrUnavailable = errors.New("unavailable, nothing took effect")
 	// ErrNoSpace is an ErrUnavailable that lasts until disk space is freed. A retry does not help.
 	ErrNoSpace = fmt.Errorf("%w: out of space", ErrUnavailable)
-	// ErrOnlyReplicaCorrupt is an ErrUnavailable caused by corruption, and lasts until an operator acts. Releases of level 13
-	// recognize it by its text.
+	// ErrOnlyReplicaCorrupt is an ErrUnavailable caused by corruption, and lasts until an operator acts.
 	ErrOnlyReplicaCorrupt = fmt.Errorf("%w: the only replica in sync is damaged", ErrUnavailable)
-	// ErrLocked is part of an ErrUnavailable for a key that has a transaction's intent. Releases of level 13 recognize it by
-	// its text.
+	// ErrLocked is part of an ErrUnavailable for a key that has a transaction's intent.
 	ErrLocked = errors.New("locked by a transaction")
 	// ErrNodesMissing accompanies ErrUnavailable or ErrUnknown. A retry does not help until an operator starts the
 	// missing nodes or gives them up.

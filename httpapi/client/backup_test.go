@@ -19,7 +19,7 @@ import (
 
 const ringOfThree = `{"cluster":"c","settings":{"partitions":3},"peers":[]}`
 
-// viewless backs up a fake node that cannot open a cut, as a cluster before feature level 13 is backed up.
+// viewless backs up a fake node that cannot open a cut, as a cluster before feature level 14 is backed up.
 var viewless = client.BackupOptions{AllowPartialTransactions: true}
 
 // makeBackup returns a backup of three partitions. The snapshot of the second breaks off twice, after a key that
@@ -114,6 +114,10 @@ func TestBackupAndRestoreFailOverFromHungNode(t *testing.T) {
 		healthy := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodPost {
 				io.WriteString(w, `{"status":200}`+"\n")
+				return
+			}
+			if r.URL.Path == "/dht/clock" {
+				serveClock(w)
 				return
 			}
 			fmt.Fprintln(w, `{"event":"snapshot","partition":0,"cluster":"c","time":"2026-12-23T16:40:00Z"}`+"\n"+`{"key":"k","value":"v","etag":"7"}`)

@@ -20,7 +20,7 @@ import (
 // the cluster's clock, after which the primaries reject it. A batch that has expired is retried like any other.
 //
 // If an attempt had an unknown outcome, the restore ends only once the cluster's clock has passed that attempt's
-// deadline. Below partition.DeadlineLevel there are no deadlines, so the restore then ends with ErrUnknown.
+// deadline. Behind a proxy that blocks the clock's path there are no deadlines, so the restore then ends with ErrUnknown.
 
 const (
 	// minBatchLifetime is the shortest time from the start of an attempt to its deadline.
@@ -84,11 +84,8 @@ func (d *batchDeadlines) next(a *batchAttempt) (partition.Time, error) {
 	return reading.After(time.Since(readAt) + max(minBatchLifetime, 2*d.slowest)), nil
 }
 
-// readClock returns the cluster's time, or 0 if the cluster's level was too low when the restore began.
+// readClock returns the cluster's time.
 func (s session) readClock(ctx context.Context) (partition.Time, error) {
-	if s.cluster.layout.Load().level < partition.DeadlineLevel {
-		return 0, nil
-	}
 	clock, err := readJSON[struct {
 		Microseconds partition.Time `json:"microseconds"`
 	}](ctx, s, call{path: "/dht/clock"})

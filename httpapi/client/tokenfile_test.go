@@ -37,7 +37,7 @@ func tokenOf(r *http.Request) string {
 // tokenClient returns a Client of a fake node, and the tokens of the requests that the node has passed to h.
 func tokenClient(t *testing.T, h http.HandlerFunc) (*client.Client, *[]string) {
 	tokens := new([]string)
-	c := fakeRingClient(t, 13, func(w http.ResponseWriter, r *http.Request) {
+	c := fakeRingClient(t, 14, func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/db") {
 			*tokens = append(*tokens, tokenOf(r))
 			w.Header().Set("DHT-Served-By", "peer1")

@@ -21,7 +21,7 @@ var (
 	ErrNoPeer = errors.New("unknown peer")
 )
 
-// These errors explain why a node is not ready, and clients act on them. Commands of level 13 match their text.
+// These errors explain why a node is not ready, and clients act on them.
 var (
 	// ErrLeft means that the node has left its cluster on request, and serves at most the keys that it has kept.
 	ErrLeft = errors.New("this node has left its cluster")

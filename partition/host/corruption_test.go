@@ -446,23 +446,6 @@ func TestScansOfCorruptSoleReplicaFailImmediately(t *testing.T) {
 	}
 }
 
-// A node of level 13 would take the code of a cause for a malformed response.
-func TestCorruptionGetsItsOwnCodeOnlyOnceAllNodesKnowIt(t *testing.T) {
-	for level, want := range map[partition.Level]byte{rpc.ErrorCausesLevel - 1: 3, rpc.ErrorCausesLevel: 6} {
-		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, shape{partitions: 1, replicas: 1, nodes: 1})
-			defer w.close()
-			w.shared.change(func(m *partition.Map) { m.Level = level })
-			synctest.Wait()
-
-			head := w.node(1).encodeResponse(new(rpc.Read), partition.ErrOnlyReplicaCorrupt)[0]
-			if head[0] != want {
-				t.Errorf("level %d: got the code %d, want %d", level, head[0], want)
-			}
-		})
-	}
-}
-
 // A put with a TTL reads the old record only to clean up the expiry index, so corruption must not fail it. Restores
 // depend on this.
 func TestBatchedPutWithTTLReplacesCorruptKey(t *testing.T) {

@@ -1,14 +1,12 @@
 package rpc
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/txn"
 )
 
 // A decoded error must never promise more than the sender did. A false "nothing took effect" would get a write
@@ -54,41 +52,6 @@ func TestErrorKeepsItsCauseWhateverItsText(t *testing.T) {
 		err := DecodeResponse(new(Write), join(EncodeResponse(new(Write), sent)))
 		if !errors.Is(err, cause) || !errors.Is(err, partition.ErrUnavailable) {
 			t.Errorf("got %#v, want ErrUnavailable with the cause %q", err, cause)
-		}
-	}
-}
-
-func TestResponseForLevel13HasOnlyTheTextOfACause(t *testing.T) {
-	encode := func(call Call, err error) []byte { return join(EncodeResponse(call, HideCauses(call, err))) }
-	for name, response := range map[string]func(error) []byte{
-		"a write": func(err error) []byte { return encode(new(Write), err) },
-		"a batch": func(err error) []byte { return encode(&Batch{Requests: []*partition.Request{{Err: err}}}, nil) },
-		"a step":  func(err error) []byte { return encode(&Steps{Steps: []*txn.Step{{Err: err}}}, nil) },
-	} {
-		for _, cause := range errorCauses {
-			got := response(fmt.Errorf("%w: %w", partition.ErrUnavailable, cause))
-			want := response(fmt.Errorf("%w: %v", partition.ErrUnavailable, cause))
-			if !bytes.Equal(got, want) {
-				t.Errorf("%s: got %q, want %q", name, got, want)
-			}
-		}
-	}
-}
-
-// Releases of level 13 send and match these texts.
-func TestDamageAndLocksAreRecognizedAcrossNodes(t *testing.T) {
-	for text, want := range map[string]error{
-		`the only replica in sync is damaged: partition 3`:                  partition.ErrOnlyReplicaCorrupt,
-		`"k" is still locked by a transaction whose outcome depends on ...`: partition.ErrLocked,
-		`a key of the page is locked by a transaction`:                      partition.ErrLocked,
-		`cannot read "locked by a transaction" now`:                         nil,
-	} {
-		sent := fmt.Errorf("%w: %s", partition.ErrUnavailable, text)
-		err := DecodeResponse(new(Write), join(EncodeResponse(new(Write), sent)))
-		for _, cause := range []error{partition.ErrOnlyReplicaCorrupt, partition.ErrLocked} {
-			if got := errors.Is(err, cause); got != (cause == want) {
-				t.Errorf("%q is %q: got %t", text, cause, got)
-			}
 		}
 	}
 }

@@ -18,7 +18,7 @@ type Arrival interface {
 }
 
 // ErrStale rejects a request that has an idempotency key and may have waited through a long pause of this node (see
-// Arrival). Go clients of level 13 recognize it by its text.
+// Arrival).
 var ErrStale = fmt.Errorf("%w: this node was paused, and the request may have waited too long to be recognized as a retry: "+
 	"send it again with the same idempotency key", partition.ErrUnavailable)
 

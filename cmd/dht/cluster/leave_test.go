@@ -70,7 +70,6 @@ func TestLeaveWarnsIfNodeStillAcceptsWrites(t *testing.T) {
 	}{
 		{"", fmt.Sprint(admin.ErrLeft), true},
 		{errcode.Retired, fmt.Sprint(admin.ErrLeft), false},
-		{"", fmt.Sprint(admin.ErrLeft, admin.ErrRetired), false}, // as at level 13
 	} {
 		leaver := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/readyz" {

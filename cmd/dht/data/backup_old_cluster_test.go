@@ -24,7 +24,7 @@ func TestBackupOfOldClusterNeedsOnlyTheFlagThatItsErrorNames(t *testing.T) {
 	old, file := dht.At(server.URL), filepath.Join(t.TempDir(), "file")
 
 	for _, target := range []string{file, t.TempDir()} {
-		expectMessages(t, old.Run(t, "", "backup", target), cli.ExitError, "0.27.0", "to a file with --consistent=false")
+		expectMessages(t, old.Run(t, "", "backup", target), cli.ExitError, "0.31.0", "to a file with --consistent=false")
 	}
 	expectMessages(t, old.Run(t, "", "backup", file, "--consistent=false"), cli.ExitOK, "1 key in")
 	old.Run(t, "", "export", "--from", file).Expect(t, "export", cli.ExitOK, `{"key":"k","value":"v","etag":"7"}`+"\n")

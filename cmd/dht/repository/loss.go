@@ -63,7 +63,7 @@ func lossBetween(previous *manifest, cut *client.Cut) Loss {
 		return ""
 	case later.HasGivenUpSince(earlier):
 		return GivenUp
-	case later.IsBehind(earlier), cut.RolledBack, cut.WhyFull == txn.WhyRolledBack: // level 13 sends only the text
+	case later.IsBehind(earlier), cut.RolledBack:
 		return RolledBack
 	}
 	return ""

@@ -29,9 +29,8 @@ func TestDataLossIsDetectedBetweenRestorePoints(t *testing.T) {
 		"an old disk, with new writes": {earlier: at(5, 10, 0), later: at(7, 10, 0), want: RolledBack},
 		"all disks, in an older term":  {earlier: at(5, 10, 0), later: at(4, 99, 0), want: RolledBack},
 		"all disks, in the same term":  {earlier: at(5, 10, 0), later: at(5, 99, 0), rolledBack: true, want: RolledBack},
-		"the same, at level 13":        {earlier: at(5, 10, 0), later: at(5, 99, 0), whyFull: txn.WhyRolledBack, want: RolledBack},
 	} {
-		cut := &client.Cut{Position: c.later, WhyFull: c.whyFull, RolledBack: c.rolledBack}
+		cut := &client.Cut{Position: c.later, RolledBack: c.rolledBack}
 		if got := lossBetween(&manifest{Position: c.earlier}, cut); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}

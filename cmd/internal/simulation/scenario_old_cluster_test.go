@@ -215,7 +215,7 @@ func TestRollingUpgradeOfOldClusterIsRefusedBeforeAnyFileChanges(t *testing.T) {
 		err := m.tryOpen("a", running(newRelease))
 
 		errIs(t, err, node.ErrOldCluster)
-		expectWords(t, err, "b (b:1)", "c (c:1)", "0.30.0 first", "stop them all")
+		expectWords(t, err, "b (b:1)", "c (c:1)", "0.31.0 first", "stop them all")
 		if !maps.Equal(m.files("a"), before) {
 			t.Error("the refused start has changed a file")
 		}
@@ -293,7 +293,7 @@ func TestOldClusterInMemoryUpgradesOnlyThroughPreviousRelease(t *testing.T) {
 			c.stop("a")
 			c.open("a", options...)
 			time.Sleep(20 * time.Second)
-			c.expectErrorWithin(0, "the readiness of a", c.node("a").Ready, "0.30.0 first")
+			c.expectErrorWithin(0, "the readiness of a", c.node("a").Ready, "0.31.0 first")
 		}
 
 		for _, release := range []partition.Level{previousRelease, newRelease} {

@@ -20,7 +20,7 @@ import (
 // more cases.
 
 // bothWaysOut is how a node ends its refusal of an old cluster.
-const bothWaysOut = "then either upgrade the nodes to 0.30.0 first, one at a time"
+const bothWaysOut = "then either upgrade the nodes to 0.31.0 first, one at a time"
 
 func stopAll(t *testing.T, nodes ...*harness.Node) {
 	t.Helper()

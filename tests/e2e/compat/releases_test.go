@@ -14,10 +14,7 @@ import (
 var everyReleaseFlag = flag.Bool("every-release", false, "run the last release of every feature level, instead of a sample of three")
 
 // The feature levels at which this release serves.
-const oldestLevel, newestLevel = 13, 14
-
-// firstOfOldestLevel is the commit of 0.27.0, the oldest release from which a rolling upgrade works. .ci/install fetches it.
-const firstOfOldestLevel = "e9a64aa427279564ffe46fa775e080222cea8384"
+const oldestLevel, newestLevel = 14, 15
 
 func lastRelease(t *testing.T) (commit string) {
 	t.Helper()

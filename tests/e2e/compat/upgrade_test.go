@@ -51,25 +51,13 @@ func restartAs(t *testing.T, n *harness.Node, program string) {
 
 // A cluster is upgraded under load, and no request may fail. Until the last node is upgraded, all data must stay readable by
 // the old release, so the test rolls both upgraded nodes back midway.
-func TestRollingUpgradeFromEachReleaseOfPreviousLevel(t *testing.T) {
-	for _, commit := range []string{firstOfOldestLevel, lastRelease(t)} {
-		t.Run(commit[:8], func(t *testing.T) {
-			old := harness.BuildCommit(t, commit)
-			t.Parallel()
-			spec := harness.Spec{Durable: true, Program: old}
-			if commit == firstOfOldestLevel { // the default partition count costs much more CPU, and one release with it is enough
-				spec.Args = []string{"--partitions", "16"}
-			}
-			nodes := harness.ClusterOf(t, 3, spec)
-			from := featureLevel(t, nodes[0])
+func TestRollingUpgradeFromPreviousLevel(t *testing.T) {
+	old := buildRelease(t, oldestLevel)
+	t.Parallel()
+	nodes := harness.ClusterOf(t, 3, harness.Spec{Durable: true, Program: old})
 
-			upgradeUnderLoad(t, nodes, []upgradeStep{{0, ""}, {1, ""}, {1, old}, {0, old}, {0, ""}, {1, ""}, {2, ""}})
-
-			if from < newestLevel {
-				checkNoDowngrade(t, nodes, old)
-			}
-		})
-	}
+	upgradeUnderLoad(t, nodes, []upgradeStep{{0, ""}, {1, ""}, {1, old}, {0, old}, {0, ""}, {1, ""}, {2, ""}})
+	checkNoDowngrade(t, nodes, old)
 }
 
 // upgradeUnderLoad executes steps that take a cluster to newestLevel.
@@ -144,7 +132,7 @@ func TestRejoinWorksWithPeersOfLastRelease(t *testing.T) {
 // A restarted node first replays the maps of level 9. It must not take them for the cluster's, and raise the level.
 func TestRollingUpgradeCanRollBackThoughRaftLogBeginsAtOldLevel(t *testing.T) {
 	const lastOfLevel9 = "55cedf5e"
-	old := harness.BuildCommit(t, firstOfOldestLevel)
+	old := buildRelease(t, oldestLevel)
 	t.Parallel()
 	dir := unpackRelease(t, lastOfLevel9)
 	nodes := startStoredCluster(t, harness.Spec{Dir: dir, Durable: true, Program: old}, "peer1", "peer2", "peer3")

@@ -164,7 +164,7 @@ func TestSDKLockFailsOnUntrustedCertificate(t *testing.T) {
 func TestSDKLockIsReleasedIfGrantedDuringCancel(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, "go asyncio "+nodeEntries, nil, func(t *testing.T, d *driver) {
-		nodes := newFakeClusterAt(t, 13, "HANG", "412", "200 WRITTEN", "200")
+		nodes := newFakeClusterAt(t, 14, "HANG", "412", "200 WRITTEN", "200")
 		dst := target{Nodes: nodes.nodes[:1]}
 		lock := d.start(t, dst, "lock", args{"key": "k", "ttl": 30})
 		nodes.awaitMethods(t, "a POST")

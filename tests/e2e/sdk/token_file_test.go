@@ -108,7 +108,7 @@ func TestSDKChangesTokenOnlyIfNoAttemptTookEffect(t *testing.T) {
 			{"batch", batch, []string{"200 " + written + rejected, "200 " + written}, "[5,5]", "old new"},
 		} {
 			path, env := newTokenFile(t, "old")
-			nodes := newFakeClusterAt(t, 13, c.script...)
+			nodes := newFakeClusterAt(t, 14, c.script...)
 			tokens := make(chan string, len(c.script))
 			node := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.Method == http.MethodPost {
