@@ -33,7 +33,7 @@ type get struct {
 func Get(p *cli.Program) *cobra.Command {
 	g := get{Program: p, flags: newKeyFlags(false)}
 	g.flags.StringVarP(&g.file, "file", "f", "", "`FILE` write the value to this file instead of standard output")
-	g.flags.BoolVar(&g.printVersion, "print-version", false, "print the value's version on standard error, for --if-version")
+	g.flags.BoolVar(&g.printVersion, "print-version", false, "print the version on standard error, for --if-version; a missing key has the version absent")
 	g.flags.TimeVar(&g.wait, "wait", "", 0, "`TIME` if the key is missing, wait this long for a value")
 	g.flags.Var(&g.separator, "separator", "`TEXT` print this between the values; \\n, \\t and \\0 are a newline, a tab and NUL")
 	g.prefix = g.flags.PrefixFlag("print all keys that start with `PREFIX`, and their values")
@@ -122,10 +122,13 @@ func (g *get) printKeys(cmd *cobra.Command, args []string) error {
 			switch {
 			case err != nil:
 				return err
+			case g.printVersion: // a script captures standard error, so the version must be all that is there
+				fmt.Fprintln(g.Stderr, formatVersion(value.Version))
+				if !value.Found {
+					missing = cli.ExitStatus(cli.ExitNotFound)
+				}
 			case !value.Found:
 				missing = reportMissing(g.Program, key, "get")
-			case g.printVersion:
-				fmt.Fprintln(g.Stderr, value.Version)
 			}
 
 			if !value.Found && g.separator == "" {
