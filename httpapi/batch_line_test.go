@@ -38,7 +38,8 @@ func TestLineIsRejectedIfPartOfItWouldBeIgnored(t *testing.T) {
 func TestBatchAcceptsUnsetMembersAndListedRecords(t *testing.T) {
 	f := start(t, kv.Limits{})
 	for _, c := range []struct{ query, line string }{
-		{"", `{"op":"put","key":"k","value":"v","ttl":null,"if-match":null,"if-none-match":null}`},
+		{"", `{"op":"put","key":"k","value":"v","ttl":null,"key64":null,"value64":null}`},
+		{"", `{"op":"put","key":"k","value":"v","if-match":"5","if-none-match":null}`},
 		{"", `{"op":"put","key":"new","value":"v","if-match":"","if-none-match":"*"}`},
 		{"", `{"op":"get","key":"k","value":"","ttl":0,"if-match":""}`},
 		{"", `{"op":"delete","key":"k","value":null}`},

@@ -15,6 +15,7 @@ import (
 
 	"pipelinedht/httpapi/errcode"
 	"pipelinedht/httpapi/internal/httpconn"
+	"pipelinedht/httpapi/internal/syntax"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admission"
 	"pipelinedht/partition/kv"
@@ -136,6 +137,16 @@ func (q *quantumReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// hasBody reports whether a request that takes no body has one. A chunked body may be empty, so hasBody consumes its first
+// byte. A body that cannot be read counts as present.
+func hasBody(r *http.Request) bool {
+	if r.ContentLength >= 0 {
+		return r.ContentLength > 0
+	}
+	_, err := io.ReadFull(r.Body, make([]byte, 1))
+	return err != io.EOF
+}
+
 // discardBody drains the body of a rejected request. Many clients, and proxies such as Apache and Varnish, read the
 // response only after sending the whole body, so closing the connection earlier would hide the error from them.
 func (s *Server) discardBody(w http.ResponseWriter, r *http.Request) {
@@ -212,9 +223,16 @@ type bufferedResponse struct {
 
 func (b *bufferedResponse) Write(p []byte) (int, error) { return b.body.Write(p) }
 
+// setLength states the length of the body. Unlike Content-Length, syntax.LengthHeader survives a proxy that compresses.
+func setLength(h http.Header, bytes int) {
+	length := []string{strconv.Itoa(bytes)}
+	h["Content-Length"] = length
+	h[syntax.LengthHeader] = length
+}
+
 // writeValue responds with a value, or for HEAD with only its length.
 func writeValue(w http.ResponseWriter, r *http.Request, value []byte) {
-	setHeader(w, "Content-Length", strconv.Itoa(len(value)))
+	setLength(w.Header(), len(value))
 	switch {
 	case r.Method == http.MethodHead:
 	case len(value) > kv.SmallValue:

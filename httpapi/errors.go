@@ -99,7 +99,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 		body = e.format(h, wantsJSON(r.Header), p)
 	}
 
-	h.Set("Content-Length", strconv.Itoa(len(body)))
+	setLength(h, len(body))
 	w.WriteHeader(status)
 	w.Write(body)
 	return status

@@ -43,7 +43,7 @@ func (k *keyHandler) longPoll(w http.ResponseWriter, r *http.Request) *kv.LongPo
 // readWait returns the state of the key that a GET waits for.
 func readWait(noneMatch *etags) partition.Wait {
 	w := partition.Wait{Absent: noneMatch.any}
-	if !noneMatch.given {
+	if !noneMatch.given || noneMatch.absent {
 		w.Not = []partition.Timestamp{0}
 	}
 	for _, number := range noneMatch.list {

@@ -73,6 +73,9 @@ func (a *attempt) sendAndRead() (body []byte, header http.Header, err error) {
 		body, err = readBody(io.LimitReader(in, maxIgnoredBody), -1, nil)
 	} else {
 		body, err = readBody(in, resp.ContentLength, a.call.scratch)
+		if err == nil {
+			body, err = wholeBody(body, resp.Header)
+		}
 	}
 
 	// A 2xx status proves that a write took effect, so ignore a failure to read its body, which is usually empty. A

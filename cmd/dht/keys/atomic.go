@@ -109,7 +109,7 @@ func (t *transaction) add(line int, text []byte, op record.Operation) error {
 	case op.IsOfNoKey(), op.IsPrefix:
 		return errors.New(`the line has no "key"`)
 	case record.HasEmptyCondition(text): // probably an unset shell variable
-		return errors.New("the condition is empty: give a version or *")
+		return record.ErrEmptyCondition
 	case isBlindWrite && op.Version == 0 && record.HasETag(text):
 		return errors.New(`"etag" is not a condition: put the version into "if-match"`)
 	}

@@ -75,7 +75,7 @@ func TestAtomicRejectsBadInput(t *testing.T) {
 	for text, want := range map[string]string{
 		"\n":              "the transaction is empty",
 		first + "put b 1": "line 3: the line is not a record",
-		first + `{"key":"b","value":"1","if-match":""}`:        "line 3: the condition is empty: give a version or *\n",
+		first + `{"key":"b","value":"1","if-match":""}`:        "line 3: the condition is empty: give a version or *;",
 		first + `{"key":"b","value":"1","If-None-Match":null}`: "line 3: the condition is empty",
 		first + `{"key":"b","value":"1","if_match":"7"}`:       `line 3: unknown field "if_match"`,
 		first + `{"key":"b","value":"1","ttl":""}`:             "line 3: the ttl is empty",
