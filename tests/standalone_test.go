@@ -55,8 +55,8 @@ func checkMissing(t *testing.T, n *harness.Node) {
 	path := harness.KeyPath("nothing")
 	resp, err := n.Do("GET", path, nil)
 	must(t, err)
-	if resp.Status != 200 || resp.Body != "" || resp.Header.Get("DHT-Found") != "false" || resp.Header.Get("ETag") != "" {
-		t.Errorf("missing key: got %d %q, DHT-Found %q, ETag %q; want 200, no body, false, no ETag",
+	if resp.Status != 200 || resp.Body != "" || resp.Header.Get("DHT-Found") != "false" || resp.VersionTag() != "" {
+		t.Errorf("missing key: got %d %q, DHT-Found %q, ETag %q; want 200, no body, false, no version",
 			resp.Status, resp.Body, resp.Header.Get("DHT-Found"), resp.Header.Get("ETag"))
 	}
 	resp, err = n.Do("GET", path, nil, "Prefer", "handling=strict")
@@ -67,7 +67,7 @@ func checkMissing(t *testing.T, n *harness.Node) {
 	must(t, n.Put("nothing", ""))
 	resp, err = n.Do("GET", path, nil, "Prefer", "handling=strict")
 	must(t, err)
-	if resp.Body != "" || resp.Header.Get("DHT-Found") == "false" || resp.Header.Get("ETag") == "" {
+	if resp.Body != "" || resp.Header.Get("DHT-Found") == "false" || resp.VersionTag() == "" {
 		t.Errorf("empty value: got %q, DHT-Found %q, ETag %q; want no body, found, an ETag",
 			resp.Body, resp.Header.Get("DHT-Found"), resp.Header.Get("ETag"))
 	}

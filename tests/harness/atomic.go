@@ -67,7 +67,7 @@ func (c *Client) sendPlain(ops []lincheck.Op, headers ...string) (Response, []li
 	}
 	method := map[lincheck.Kind]string{lincheck.Read: "GET", lincheck.Write: "PUT", lincheck.Remove: "DELETE"}[op.Kind]
 	resp, err := c.Do(method, KeyPath(op.Key), []byte(op.Value), headers...)
-	result := lincheck.Value{Tag: resp.Header.Get("ETag")}
+	result := lincheck.Value{Tag: resp.VersionTag()}
 	if op.Kind == lincheck.Read {
 		result.Text = resp.Body
 	}

@@ -37,7 +37,7 @@ func (p *staleProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	const staleRead = 5 // which read of a key gets the cached response
-	if p.reads[r.URL.Path]++; resp.Header().Get("ETag") != "" && p.cached[r.URL.Path] == nil {
+	if p.reads[r.URL.Path]++; resp.Header().Get("DHT-Found") != "false" && resp.Header().Get("ETag") != "" && p.cached[r.URL.Path] == nil {
 		p.cached[r.URL.Path] = resp
 	} else if old := p.cached[r.URL.Path]; old != nil && p.reads[r.URL.Path] == staleRead {
 		resp = old

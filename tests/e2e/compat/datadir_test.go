@@ -75,7 +75,7 @@ func checkStoredKeys(t *testing.T, list string, nodes ...*harness.Node) {
 		}
 
 		got := ""
-		if tag := resp.Header.Get("ETag"); tag != "" {
+		if tag := resp.VersionTag(); tag != "" {
 			got = fmt.Sprintf("%s %x", strings.Trim(tag, `"`), sha256.Sum256([]byte(resp.Body)))
 		}
 		if got != want {
