@@ -36,7 +36,7 @@ func TestBootstrapWaitsForAllFoundersAndContacts(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		got := founders.blocker("a", false, c.contacts, results)
+		got := founders.blocker("a", false, c.contacts, results).Text
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: the blocker is %q, want %q", c.name, got, c.want)
 		}

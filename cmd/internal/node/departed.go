@@ -15,19 +15,15 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// departed records that the node has left its cluster on request. It is then not ready, even if it serves the keys that it
-// has kept. Otherwise a load balancer would keep sending it that cluster's clients, most of whose keys it lacks.
-// The mark survives restarts, and lasts until:
-//
-//   - the node joins a cluster, or another node joins it;
-//   - it starts with --join, finds no cluster, and bootstraps one, unless it is retired (leave_retire.go); or
-//   - an operator wants to use it alone (dht leave --alone).
+// departed is the stored mark that the node has left its cluster on request (standingLeft and standingRetired). Without it, a
+// load balancer would keep sending the node that cluster's clients, most of whose keys it lacks.
 //
 // The mark is the ID of the cluster of one that the leave has created, and has no effect in any other cluster. So a
 // join or recovery need not delete it, and a crash between two steps cannot leave a stale mark.
 type departed struct {
-	store   *storage.Store
-	cluster atomic.Uint64 // ID of the single-node cluster created by the leave; 0 if none
+	store    *storage.Store
+	onChange func()        // called after set and clear
+	cluster  atomic.Uint64 // ID of the single-node cluster created by the leave; 0 if none
 }
 
 // departedKey is the metadata key that marks a node as having left its cluster. The value is the ID of the single-node
@@ -36,8 +32,8 @@ const departedKey = "departed"
 
 // open reads from the store whether the node has left its cluster. s must be the state as stored, before this start
 // raises its incarnation.
-func (d *departed) open(store *storage.Store, s datadir.State) error {
-	d.store = store
+func (d *departed) open(store *storage.Store, s datadir.State, onChange func()) error {
+	d.store, d.onChange = store, onChange
 	text, found, err := store.Meta(departedKey)
 	if err != nil {
 		return fmt.Errorf("cannot check whether the node has left its cluster: %w", err)
@@ -74,7 +70,10 @@ func standaloneMeta(s datadir.State, leaving bool) map[string][]byte {
 
 // set records in memory that the node has left its cluster. The caller must have stored the result of standaloneMeta
 // first.
-func (d *departed) set(s datadir.State) { d.cluster.Store(uint64(s.Membership.Cluster)) }
+func (d *departed) set(s datadir.State) {
+	d.cluster.Store(uint64(s.Membership.Cluster))
+	d.onChange()
+}
 
 // appliesTo reports whether c is the single-node cluster that was created when this node left its former cluster.
 func (d *departed) appliesTo(c partition.ClusterID) bool { return d.cluster.Load() == uint64(c) }
@@ -88,6 +87,7 @@ func (d *departed) clear() error {
 		return fmt.Errorf("cannot record that the node runs standalone: %w", err)
 	}
 	d.cluster.Store(0)
+	d.onChange()
 	return nil
 }
 

@@ -49,7 +49,7 @@ func (n *Node) watchDiskStalls() {
 		}
 
 		limit := n.cfg.MaxDiskStall
-		if n.stopping.Load() {
+		if n.life().is(planStopping) {
 			limit = host.HungDiskTimeout
 		}
 		if limit > 0 && waited >= limit {

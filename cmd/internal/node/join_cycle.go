@@ -36,7 +36,7 @@ func (d *discovery) refusesJoiners(mbr *member.Member) bool {
 	switch {
 	case !mbr.IsStandalone(), t != nil && t.winsCycle:
 		return false
-	case d.node.gate.isDiscovering(mbr):
+	case d.life().isDiscovering(mbr):
 		return true
 	}
 	return t != nil && (t.address != "" || time.Since(t.since) < joinrpc.InfoTimeout)

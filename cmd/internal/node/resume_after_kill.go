@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/remedy"
 )
 
 // resumeChange starts to serve, and finishes the join, leave or merge that the last stop has interrupted, if any.
@@ -12,8 +13,8 @@ import (
 func (n *Node) resumeChange(ctx context.Context) error {
 	mbr := n.membership()
 	s := n.state.Get()
-	n.clock.AwaitCorrection(ctx, n.log, func(reason string) { n.gate.hold(ctx, reason) })
-	n.gate.hold(ctx, startingReason)
+	n.clock.AwaitCorrection(ctx, n.log, func(reason string) { n.gate.apply(clockAwaited, remedy.Advice{Text: reason}) })
+	n.gate.apply(clockAwaited, errStarting)
 	if err := n.loadMerge(s); err != nil {
 		n.fail(err)
 		return err
