@@ -23,6 +23,7 @@ var groups = map[string]failpoint.Rule{
 	"transactions": failpoint.IgnoreLocks,
 	"expiry":       failpoint.ExpireRenewed,
 	"listings":     failpoint.ListLocked,
+	"deletes":      failpoint.IgnoreFences,
 	"changefeeds":  failpoint.ShareStale,
 	"backups":      failpoint.SkipJournal,
 	"nodes":        failpoint.WakeNobody,

@@ -58,6 +58,8 @@ func TestDelPrefixReportsPartialOutcome(t *testing.T) {
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch {
+			case r.Method == http.MethodDelete: // like a node of 0.31.0
+				w.WriteHeader(http.StatusMethodNotAllowed)
 			case r.Method == http.MethodPost:
 				fmt.Fprintln(w, c.results)
 			case r.URL.Query().Has("after"):
@@ -74,5 +76,21 @@ func TestDelPrefixReportsPartialOutcome(t *testing.T) {
 		if got := dht.Run(t, "", nil, "del", "-r", "a", "--yes", "--addr", node.URL); got.Status != c.status || !strings.Contains(got.Stderr, c.says) {
 			t.Errorf("%s: got %+v, want status %d and %q", c.name, got, c.status, c.says)
 		}
+	}
+}
+
+func TestDelPrefixWithLiteralStarCanBeRepeated(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "put", "certs/*.example.com/key", "v").Expect(t, "put", cli.ExitOK, "")
+	for _, says := range []string{"1 key deleted", "nothing to delete"} {
+		got := n.Run(t, "", "del", "--prefix", "certs/*.example.com/", "--yes")
+		if got.Status != cli.ExitOK || !strings.Contains(got.Stderr, says) || strings.Contains(got.Stderr, "filter") {
+			t.Errorf("got %+v, want success and %q", got, says)
+		}
+	}
+
+	got := n.Run(t, "", "del", "--prefix", "certs/*", "--yes")
+	if got.Status != cli.ExitError || !strings.Contains(got.Stderr, "dht del --prefix certs/") {
+		t.Errorf("with a final star: got %+v, want an error that offers the prefix", got)
 	}
 }

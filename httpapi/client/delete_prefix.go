@@ -1,0 +1,83 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+
+	"pipelinedht/httpapi/errcode"
+	"pipelinedht/httpapi/internal/syntax"
+)
+
+var (
+	errEmptyPrefix    = errors.New("the prefix is empty, and would match every key: to delete them all, run dht del --all")
+	errNoPrefixDelete = errors.New("a delete by prefix needs release 0.32.0 or later on every node, and any proxy must pass on DELETE /db")
+)
+
+// DeletePrefix deletes all keys that start with prefix, and returns their number. The prefix must not be empty, and the
+// Client needs permission to read and write it. If progress is not nil, it receives the number so far, about once a second.
+//
+// The delete is not atomic. When it has succeeded, no key remains that existed unchanged throughout the call. A key that is
+// written afterwards stays, even if a frozen node resumes with a request of this call, or of an earlier one that failed. A
+// key that is written during the call may stay or go. The number can be too low if a request had to be sent again.
+//
+// After ErrUnknown, some of the keys may be gone, and more may go in the next two minutes. Call DeletePrefix again to finish
+// the delete. If a node is older than 0.32.0, the error has the Code errcode.Unsupported.
+func (c *Client) DeletePrefix(ctx context.Context, prefix string, progress func(deleted int64)) (deleted int64, err error) {
+	if prefix == "" {
+		return 0, &Error{Request: "DELETE /db", Code: errcode.BadRequest, Err: invalidRequest{errEmptyPrefix}}
+	}
+	return c.session().deleteMany(ctx, "prefix="+url.QueryEscape(prefix), progress)
+}
+
+// DeleteAll implements private.Client.
+func (c privateClient) DeleteAll(ctx context.Context, progress func(deleted int64)) (deleted int64, err error) {
+	return c.session().deleteMany(ctx, "all", progress)
+}
+
+// deleteMany sends the requests of a delete by prefix. selection is the part of the query that selects the keys.
+func (s session) deleteMany(ctx context.Context, selection string, progress func(int64)) (deleted int64, err error) {
+	// The first request only fetches a cursor. It is retried like a read, so that a wrong address fails at once.
+	request := call{method: http.MethodDelete, path: "/db", query: selection + "&cursor=", readOnly: true}
+	step, err := s.deleteStep(ctx, request)
+	switch {
+	case isWrongRoute(err) && !hasCode(err, errcode.Forbidden):
+		return 0, &Error{Request: request.name(), Code: errcode.Unsupported, Err: errNoPrefixDelete}
+	case err != nil:
+		return 0, err
+	case step.Cursor == "":
+		return 0, request.fail(errNoNode, false)
+	}
+
+	request = call{method: http.MethodDelete, path: "/db", idempotent: true, policy: anyNode}
+	for step.Cursor != "" {
+		request.query = selection + "&cursor=" + url.QueryEscape(step.Cursor)
+		step, err = s.deleteStep(ctx, request)
+		if err != nil {
+			failure := copyError(request.name(), err)
+			failure.markUnknown("some keys may have been deleted")
+			return deleted, failure
+		}
+
+		deleted += int64(step.Deleted)
+		if progress != nil && step.Deleted > 0 {
+			progress(deleted)
+		}
+	}
+	return deleted, nil
+}
+
+func (s session) deleteStep(ctx context.Context, request call) (syntax.DeleteProgress, error) {
+	step := syntax.DeleteProgress{Deleted: -1} // other JSON must not pass for the last response
+	body, _, err := s.fetch(ctx, request)
+	if err != nil {
+		return step, err
+	}
+	if json.Unmarshal(body, &step) != nil || step.Deleted < 0 {
+		return step, request.fail(fmt.Errorf("cannot read the response: %w", errNoNode), true)
+	}
+	return step, nil
+}
