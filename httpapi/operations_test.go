@@ -3,6 +3,7 @@ package httpapi_test
 import (
 	"bytes"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -156,10 +157,11 @@ func TestUsageCountsOperationsAndRanksClientsByRate(t *testing.T) {
 		}
 
 		u, _ := o.server.Usage()
-		if len(u.Clients) != 2 || u.Clients[0].Name != "web" || u.Clients[0].Rate != 30 {
+		operations := func(rate float64) float64 { return math.Round(rate * 10) } // rates are averaged over 10 s
+		if len(u.Clients) != 2 || u.Clients[0].Name != "web" || operations(u.Clients[0].Rate) != 30 {
 			t.Errorf("got the clients %+v, want web first, with 30 operations", u.Clients)
 		}
-		if len(u.HotKeys) != 1 || u.HotKeys[0].Rate != 30 || u.HotKeys[0].Conflicts != 10 {
+		if len(u.HotKeys) != 1 || operations(u.HotKeys[0].Rate) != 30 || operations(u.HotKeys[0].Conflicts) != 10 {
 			t.Errorf("got the hot keys %+v, want one with 30 operations and 10 conflicts", u.HotKeys)
 		}
 	})

@@ -1,6 +1,8 @@
 package kv
 
 import (
+	"maps"
+	"math"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -10,6 +12,9 @@ import (
 
 // sampler estimates which keys or clients have the most operations, from a random sample of fixed size. For nearly
 // all operations it only draws a random number. The sampling rate adapts so that the sample spans about sampleWindow.
+//
+// A rate is an exponential moving average, like a load average. The status adds up the rates of all nodes and ranks them,
+// so each node must weigh an operation by its age alone, and not by what other traffic that node has had.
 type sampler[K comparable] struct {
 	mask atomic.Uint32 // an operation is sampled if these bits of its random number are 0
 
@@ -17,6 +22,7 @@ type sampler[K comparable] struct {
 	samples  [1024]sample[K] // a ring buffer
 	count    int             // total number of samples taken
 	lapStart time.Time       // when samples[0] was last written
+	total    sample[K]       // stands for all samples, also overwritten ones, as of the latest
 }
 
 type sample[K comparable] struct {
@@ -25,9 +31,20 @@ type sample[K comparable] struct {
 	weight float64 // how many operations the sample stands for
 }
 
+// rate returns the sample's contribution to a rate, in operations per second.
+func (s *sample[K]) rate(now time.Time) float64 {
+	return s.decayed(now) / rateDecay.Seconds()
+}
+
+func (s *sample[K]) decayed(now time.Time) float64 {
+	return s.weight * math.Exp(-now.Sub(s.at).Seconds()/rateDecay.Seconds())
+}
+
 const (
-	// sampleWindow is the period over which rates are estimated.
+	// sampleWindow is how long a sample counts.
 	sampleWindow = time.Minute
+	// rateDecay is the time constant of the moving average. A new load shows 63 % of its rate after this time.
+	rateDecay = 10 * time.Second
 	// minHotSamples is how many samples make a key hot. Fewer may be chance.
 	minHotSamples = 10
 )
@@ -56,6 +73,7 @@ func (s *sampler[K]) add(subject K, mask uint32, now time.Time) {
 	i := s.count % len(s.samples)
 	s.samples[i] = sample[K]{subject, now, float64(mask) + 1}
 	s.count++
+	s.total = sample[K]{at: now, weight: s.total.decayed(now) + s.samples[i].weight}
 
 	lap := now.Sub(s.lapStart)
 	if lap > 2*sampleWindow { // traffic has dropped, and at the current sampling rate the ring could take hours to fill
@@ -85,24 +103,28 @@ func (s *sampler[K]) rates(now time.Time, minSamples int) map[K]float64 {
 		s.mask.Store(0)
 	}
 
-	// Measure from the oldest sample in the window, so that traffic that has just started is not underestimated.
-	span := time.Second
+	// A rising load overwrites samples that still have weight. The older half of the ring is closest to them in time, so
+	// it stands in for them.
+	overwritten := s.total.rate(now)
+	for i := range s.samples {
+		overwritten -= s.samples[i].rate(now)
+	}
+	half := len(s.samples) / 2
+
 	counts := make(map[K]int)
 	rates := make(map[K]float64)
-	for _, one := range s.samples {
-		age := now.Sub(one.at)
-		if age <= sampleWindow {
-			span = max(span, age)
-			counts[one.of]++
-			rates[one.of] += one.weight
+	for i := range s.samples {
+		one := &s.samples[(s.count+i)%len(s.samples)] // the oldest first
+		if now.Sub(one.at) > sampleWindow {
+			continue
+		}
+		counts[one.of]++
+		rates[one.of] += one.rate(now)
+		if i < half {
+			rates[one.of] += max(0, overwritten) / float64(half)
 		}
 	}
 
-	for subject, count := range counts {
-		rates[subject] /= span.Seconds()
-		if count < minSamples {
-			delete(rates, subject)
-		}
-	}
+	maps.DeleteFunc(rates, func(subject K, _ float64) bool { return counts[subject] < minSamples })
 	return rates
 }

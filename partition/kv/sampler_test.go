@@ -58,3 +58,38 @@ func TestHotKeysAreFoundAfterBurst(t *testing.T) {
 		}
 	})
 }
+
+// The status ranks the keys of all nodes together. So from the start of a load, a node's rate for a key must not depend
+// on what that node has served before, or on how busy it is.
+func TestHotKeyRatesOfNodesAreComparableWhenLoadBegins(t *testing.T) {
+	for _, c := range []struct {
+		name            string
+		earlier, beside int // requests for other keys: per second before the load, and per request of the load
+	}{{"a little earlier traffic", 1, 0}, {"steady earlier traffic", 10, 0}, {"a busy node", 0, 4}} {
+		synctest.Test(t, func(t *testing.T) {
+			idle, _ := newService(kv.Config{})
+			other, _ := newService(kv.Config{})
+			read := func(s *kv.Service, key string, times int) {
+				for range times {
+					_, _ = s.Key(kv.Caller{}, key, kv.ReadKeys)
+				}
+			}
+			for range 50 {
+				read(other, "earlier", c.earlier)
+				time.Sleep(time.Second)
+			}
+
+			for second := 1; second <= 15; second++ {
+				for range 100 {
+					read(idle, "warm", 1)
+					read(other, "hot", 2)
+					read(other, "beside", 2*c.beside)
+					time.Sleep(time.Second / 100)
+				}
+				if hot, warm := other.HotKeys()["hot"], idle.HotKeys()["warm"]; hot < 1.2*warm || hot > 2.8*warm {
+					t.Fatalf("%s, after %d s: got the rates %.1f and %.1f, want the first about twice the second", c.name, second, hot, warm)
+				}
+			}
+		})
+	}
+}

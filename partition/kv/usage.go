@@ -39,14 +39,14 @@ type Client struct {
 	Name        string  `json:"name,omitempty"` // token or certificate name; "" for an anonymous client
 	Address     string  `json:"address"`        // without the port
 	Connections int     `json:"connections"`
-	Rate        float64 `json:"rate,omitempty"` // estimated operations per second in the last minute
+	Rate        float64 `json:"rate,omitempty"` // estimated operations per second, as a moving average
 }
 
 // HotKey is a key that gets many requests.
 type HotKey struct {
 	Key   string  `json:"key,omitempty"`
 	Key64 []byte  `json:"key64,omitempty"` // replaces Key if the key is not printable UTF-8
-	Rate  float64 `json:"rate"`            // estimated operations per second in the last minute
+	Rate  float64 `json:"rate"`            // estimated operations per second, as a moving average
 
 	Conflicts float64 `json:"conflicts,omitempty"` // the part of Rate whose condition did not hold
 	Waiting   int     `json:"waiting,omitempty"`   // requests now waiting for a transaction's lock on this key

@@ -29,7 +29,7 @@ func (s *evaluation) noteContention() {
 func contentionOf(k kv.HotKey) string {
 	switch {
 	case k.Conflicts >= max(minConflictRate, minConflictShare*k.Rate):
-		return fmt.Sprintf("in the last minute, %.0f writes or transactions per second failed because of a condition on this key", k.Conflicts)
+		return fmt.Sprintf("%.0f writes or transactions per second fail because of a condition on this key", k.Conflicts)
 	case k.Waiting > 0:
 		return fmt.Sprintf("%d requests are waiting for transactions to unlock it", k.Waiting)
 	}
