@@ -23,17 +23,19 @@ func (c *cluster) putWithTTL(name, key string, ttl time.Duration) {
 }
 
 // All nodes lose power for two hours, and boot with a wrong clock that NTP later corrects. Exactly the keys that
-// expired during the outage must be gone, also after another restart.
+// expired during the outage must be gone, also after another restart. If the nodes already serve at the correction, the outage
+// does not count, so keys expire that much later.
 func TestClockWrongAtBootIsNotTrusted(t *testing.T) {
 	for i, w := range []struct {
 		name       string
 		wrong, set time.Duration
+		isLate     bool
 	}{
-		{"behind by years, for seconds", -27*year + 5*time.Second, 2 * time.Second},
-		{"behind by years, for minutes", -9 * year, 5 * time.Minute},
-		{"ahead by years, for seconds", 20 * year, 40 * time.Second},
-		{"where it stopped, for seconds", -2 * time.Hour, 15 * time.Second},
-		{"right", 0, time.Second},
+		{"behind by years, for seconds", -27*year + 5*time.Second, 2 * time.Second, false},
+		{"behind by years, for minutes", -9 * year, 5 * time.Minute, true},
+		{"ahead by years, for seconds", 20 * year, 40 * time.Second, false},
+		{"where it stopped, for seconds", -2 * time.Hour, 15 * time.Second, true},
+		{"right", 0, time.Second, false},
 	} {
 		for _, nodes := range []int{1, 3} {
 			if !soak.Enabled && nodes > 1 && i > 0 {
@@ -42,7 +44,7 @@ func TestClockWrongAtBootIsNotTrusted(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, %d nodes", w.name, nodes), func(t *testing.T) {
 				t.Parallel()
 				dir := memoryDir(t)
-				runSim(t, func(c *cluster) { c.bootWith(dir, numbered("n", nodes), w.wrong, w.set) })
+				runSim(t, func(c *cluster) { c.bootWith(dir, numbered("n", nodes), w.wrong, w.set, w.isLate) })
 			})
 		}
 	}
@@ -61,7 +63,7 @@ func (m *machines) powerCycle(names []string, stop time.Duration) {
 }
 
 // bootWith powers all machines off for two hours. They boot with a clock that is off by wrong, until set has passed.
-func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration) {
+func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration, isLate bool) {
 	c.t.Helper()
 	const stop = 2 * time.Hour
 	m := startMachines(c, dir, names...)
@@ -91,6 +93,13 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 	time.Sleep(5 * time.Second)
 	for _, name := range names {
 		c.awaitReady(c.node(name))
+	}
+
+	if isLate {
+		c.expectAll(locks, "-", names...)
+		c.expect("an hour", "v", names...)
+		m.powerCycle(names, stop-10*time.Second)
+		expiry = expiry.Add(stop)
 	}
 
 	c.expectAll(append(locks, "an hour"), "-", names...)
@@ -152,8 +161,8 @@ func TestOneWrongClockIsOutvotedAfterFullOutage(t *testing.T) {
 }
 
 // All nodes lose power for ten minutes, and boot with the same error of their clocks. Then one clock steps far ahead, and later
-// the others are corrected. Only a time that most clocks reach may expire keys.
-func TestWallClockStepAfterFullOutageCountsOnlyIfMostClocksAgree(t *testing.T) {
+// the others are corrected. No step may expire keys.
+func TestWallClockStepsAfterFullOutageExpireNoKey(t *testing.T) {
 	t.Parallel()
 	const outage = 10 * time.Minute
 	for name, test := range map[string]struct {
@@ -194,10 +203,10 @@ func TestWallClockStepAfterFullOutageCountsOnlyIfMostClocksAgree(t *testing.T) {
 					}
 				}
 				time.Sleep(10 * time.Second)
-				c.expect("lock", "-", m.names...)
-				c.expect("session", "v", m.names...)
+				c.expectAll([]string{"lock", "session"}, "v", m.names...)
 
 				m.powerCycle(m.names, outage) // the one clock is still wrong
+				c.expect("lock", "-", m.names...)
 				c.expect("session", "v", m.names...)
 			})
 		})
@@ -266,36 +275,44 @@ func TestOutvotedWallClockStepExpiresNoKeyWhilePeersHaveNoEstimate(t *testing.T)
 	}
 }
 
-// Two of three nodes return from a full outage with clocks that are behind. Their correction suffices.
-func TestWallClockCorrectionAfterFullOutageCountsWithOneNodeDead(t *testing.T) {
+// All machines boot with clocks that continue where they stopped, and NTP corrects them while the nodes serve. New keys must
+// live for their TTL. Older keys expire late, by the length of the outage.
+func TestClockCorrectionAfterFullOutageExpiresNoKeyEarly(t *testing.T) {
 	t.Parallel()
-	const outage = 10 * time.Minute
-	dir := memoryDir(t)
-	runSim(t, func(c *cluster) {
-		m := startMachines(c, dir, "a", "b", "c")
-		m.formCluster(m.names...)
-		c.putWithTTL("a", "lock", outage/2)
-		c.putWithTTL("a", "session", time.Hour)
+	const outage = 2 * time.Hour
+	for _, names := range [][]string{{"a"}, abc} {
+		t.Run(fmt.Sprint(len(names), " nodes"), func(t *testing.T) {
+			dir := memoryDir(t)
+			runSim(t, func(c *cluster) {
+				m := startMachines(c, dir, names...)
+				c.joinFirst(names)
+				c.putWithTTL("a", "old", 70*time.Second)
 
-		start := m.powerOff(m.names)
-		time.Sleep(outage)
-		for _, name := range []string{"a", "b"} {
-			c.setClock(name, -outage+time.Second)
-			start(name)
-		}
-		time.Sleep(20 * time.Second)
-		c.expect("lock", "v", "a", "b")
+				start := m.powerOff(names)
+				time.Sleep(outage)
+				for _, name := range names {
+					c.setClock(name, -outage+time.Second)
+					start(name)
+				}
+				time.Sleep(35 * time.Second)
+				c.putWithTTL("a", "lock", time.Minute)
+				c.putWithTTL("a", "session", time.Hour)
 
-		c.setClock("a", 0)
-		c.setClock("b", 0)
-		time.Sleep(10 * time.Second)
-		c.expect("lock", "-", "a", "b")
-		c.expect("session", "v", "a", "b")
-	})
+				for _, name := range names {
+					c.setClock(name, 0)
+				}
+				time.Sleep(50 * time.Second)
+				c.expectAll([]string{"lock", "session"}, "v", names...)
+				c.expect("old", "-", names...)
+
+				m.powerCycle(names, time.Minute) // the step does not count as downtime
+				c.expect("lock", "-", names...)
+				c.expect("session", "v", names...)
+			})
+		})
+	}
 }
 
-// A forward step of the wall clock soon after a full outage can correct the TTL clock, but not if it merely undoes a
-// backward step.
 func TestClockThatFallsBehindAndReturnsAfterFullOutageExpiresNoKey(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
