@@ -97,14 +97,15 @@ func (r worldRun) checkWaits(waits []wait) error {
 	return nil
 }
 
-// checkReadiness is checkWaits for /readyz. It skips a node that catches up through tiny chunks onto its own slow disk.
-// Each chunk takes an fsync, so 64 bytes in 700 ms can be less than clients write, which the product's chunks never are.
+// checkReadiness is checkWaits for /readyz. It skips a node that catches up through the smallest chunks onto its own disk, while
+// that disk is the slowest. Each chunk takes an fsync, so 64 bytes in 700 ms can be less than clients write, which the product's
+// chunks never are.
 func (r worldRun) checkReadiness() error {
-	const tinyChunkBytes = 1 << 10
+	const tinyChunkBytes, slowestFsync = 64, 700 * time.Millisecond
 
 	return r.checkWaits(slices.DeleteFunc(slices.Clone(r.unready), func(w wait) bool {
-		hasTinyChunks := r.world.chunkBytes > 0 && r.world.chunkBytes <= tinyChunkBytes
-		slowsOwnDisk := func(i *incident) bool { return i.effect == slowsDisk && i.hits(w.via) }
+		hasTinyChunks := r.world.chunkBytes == tinyChunkBytes
+		slowsOwnDisk := func(i *incident) bool { return i.effect == slowsDisk && i.delay >= slowestFsync && i.hits(w.via) }
 		return hasTinyChunks && strings.Contains(w.err.Error(), "catching up") && len(r.timeline.during(w.span, slowsOwnDisk)) > 0
 	}))
 }
