@@ -3,13 +3,14 @@ package member
 import (
 	"fmt"
 
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/partition"
 )
 
 // ErrFenced ends the membership of a node whose partition map has diverged from the majority's. See fsm/divergence.go.
 var ErrFenced = fmt.Errorf("%w: this node is fenced, because its partition map diverged from the cluster's, as can happen after "+
-	"a disk image is restored; it may have the only copy of acknowledged writes, so keep its data directory; "+
-	`follow "Partition maps diverged" in the manual`, partition.ErrUnavailable)
+	"a disk image is restored; it may have the only copy of acknowledged writes, so keep its data directory; %w",
+	partition.ErrUnavailable, remedy.Advisef("%s", remedy.Inspect.As(`follow "Partition maps diverged" in the manual`)))
 
 // IsFenced reports whether this node is permanently barred from serving, because its partition map diverged from the
 // majority's.

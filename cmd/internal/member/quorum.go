@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
@@ -159,21 +160,22 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 
 	lateVoters := slices.DeleteFunc(slices.Clone(call.late), func(p partition.Peer) bool { return !slices.Contains(voters, p.ID) })
 	const effect = "without a quorum there is no failover and no membership change"
-	self := shell.Quote(q.self.Address)
-	moved := fmt.Sprintf("if their addresses have changed, give the new ones: dht join --addr %s NAME:HOST:PORT", self)
+	self, names := q.self.Address, remedy.Advisef("%s", formatPeers(missing))
+	moved := remedy.Advisef("if their addresses have changed, give the new ones: %s",
+		remedy.GiveAddresses.As("dht join --addr "+shell.Quote(self)+" NAME:HOST:PORT", self))
 	switch {
 	case call.superseded:
-		l.err = Problem{Cause: call.refusal}
+		l.err = Problem{Cause: remedy.Advisef("%s", remedy.Inspect.As(call.refusal))}
 	case call.refusal != "":
-		l.err = nodesMissing(call.refusal+"; this node has no connection to "+formatPeers(missing), moved)
+		l.err = nodesMissing(remedy.Advisef("%s; this node has no connection to %s", remedy.Inspect.As(call.refusal), names), moved)
 	case len(call.uncalled) > 0:
-		l.err = nodesMissing(describeUncalled(q.self, call.uncalled), "")
+		l.err = nodesMissing(describeUncalled(q.self, call.uncalled), remedy.Advice{})
 	case responding+len(lateVoters) > len(voters)/2:
-		l.err = nodesMissing(formatPeers(missing), fmt.Sprintf("%s; this node can connect to %s, "+
-			"but requests time out: look for a CPU limit, swap, a frozen process or a bad network, on both sides", effect, formatPeers(lateVoters)))
+		l.err = nodesMissing(names, remedy.Advisef("%s; this node can connect to %s, but requests time out: %s", effect, formatPeers(lateVoters),
+			remedy.Inspect.As("look for a CPU limit, swap, a frozen process or a bad network, on both sides")))
 	default:
-		l.err = nodesMissing(formatPeers(missing), fmt.Sprintf("%s: start the missing nodes again with their data directories; %s; "+
-			"only if their data is lost, recover from the surviving nodes: dht raft recover --addr %s", effect, moved, self))
+		l.err = nodesMissing(names, remedy.Advisef("%s: %s; %s; only if their data is lost, recover from the surviving nodes: %s", effect,
+			remedy.Start.As("start the missing nodes again with their data directories", namesOf(missing)...), moved, remedy.Recover.Command(self)))
 	}
 	return l
 }
@@ -181,12 +183,17 @@ func (q *Quorum) countVoters(call rollCall) *quorumLoss {
 // cutOffLoss returns the quorumLoss for a node that has no leader, although a quorum responds.
 func (q *Quorum) cutOffLoss(call rollCall) *quorumLoss {
 	l := &quorumLoss{rollCall: call, cutOff: true, since: time.Now().Add(-health.CutOffTimeout)}
+	if len(call.uncalled) > 0 {
+		l.err = Problem{Cause: describeUncalled(q.self, call.uncalled)}
+		return l
+	}
+
 	detail := ""
 	if len(call.unreachable) > 0 {
 		detail = "; this node cannot reach " + formatPeers(call.unreachable)
 	}
-	l.err = Problem{Cause: fmt.Sprintf("no Raft leader reaches this node at %s, although this node can reach a quorum: check the network, "+
-		"check --host and --advertise, and look for hung disks in dht status%s", q.self.Address, detail)}
+	l.err = Problem{Cause: remedy.Advisef("no Raft leader reaches this node at %s, although this node can reach a quorum: %s%s", q.self.Address,
+		remedy.Inspect.As("check the network, check --host and --advertise, and look for hung disks in dht status"), detail)}
 	return l
 }
 
@@ -257,6 +264,13 @@ func (q *Quorum) View() health.View {
 		}
 	}
 	return v
+}
+
+func namesOf(peers []partition.Peer) (names []string) {
+	for _, p := range peers {
+		names = append(names, p.Name)
+	}
+	return names
 }
 
 // formatPeers lists peers with their addresses: "peer2 (10.0.0.2:9876), peer3 (...)".

@@ -2,12 +2,11 @@ package member
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"pipelinedht/cmd/internal/english"
-	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
 )
@@ -88,24 +87,25 @@ func (q *Quorum) Problem() Problem {
 	if count == 0 {
 		return Problem{}
 	}
-	cause, remedy := describeSoleHolders(m, holders, "them")
-	return Problem{english.Count(count, "partition", "partitions") + " cannot be served: " + cause, remedy}
+	cause, advice := describeSoleHolders(m, holders, "them")
+	return Problem{remedy.Advisef("%s cannot be served: %s", english.Count(count, "partition", "partitions"), cause), advice}
 }
 
 // describeSoleHolders says that only these unreachable peers have some data, and what to do.
-func describeSoleHolders(m *partition.Map, ids []partition.NodeID, data string) (cause, remedy string) {
+func describeSoleHolders(m *partition.Map, ids []partition.NodeID, data string) (cause, advice remedy.Advice) {
 	holders := slices.DeleteFunc(slices.Clone(m.Peers), func(p partition.Peer) bool { return !slices.Contains(ids, p.ID) })
-	giveUp := "give up"
+	names := namesOf(holders)
+	giveUp := remedy.Advisef("give up")
 	if m.ActivePeers() == 0 { // dht forget is refused
-		giveUp = "cancel a running node's leave (dht leave --cancel NAME), then give up"
+		giveUp = remedy.Advisef("cancel a running node's leave (%s), then give up", remedy.CancelLeave.As("dht leave --cancel NAME"))
 	}
 
 	if len(holders) == 1 {
-		return fmt.Sprintf("only %s has %s, and it does not respond: start it again", formatPeers(holders), data),
-			fmt.Sprintf("if its data is permanently lost and it is not running anywhere, %s its latest writes: dht forget --lose-data %s",
-				giveUp, shell.Operand(holders[0].Name))
+		return remedy.Advisef("only %s has %s, and it does not respond: %s", formatPeers(holders), data, remedy.Start.As("start it again", names...)),
+			remedy.Advisef("if its data is permanently lost and it is not running anywhere, %s its latest writes: %s",
+				giveUp, remedy.ForgetLosingData.Command(names...))
 	}
-	return fmt.Sprintf("only %s have %s, and they do not respond: start them again", formatPeers(holders), data),
-		fmt.Sprintf("if their data is permanently lost and they are not running anywhere, "+
-			"%s their latest writes with dht forget --lose-data NAME for each node", giveUp)
+	return remedy.Advisef("only %s have %s, and they do not respond: %s", formatPeers(holders), data, remedy.Start.As("start them again", names...)),
+		remedy.Advisef("if their data is permanently lost and they are not running anywhere, %s their latest writes with %s for each node",
+			giveUp, remedy.ForgetLosingData.As("dht forget --lose-data NAME", names...))
 }

@@ -18,28 +18,35 @@ import (
 type Action string
 
 const (
-	Start    Action = "start"     // start the named nodes with their data directories; without names, all that are stopped
-	Stop     Action = "stop"      // stop the named node; without a name, the node that advises it
-	AddNode  Action = "add node"  // let an empty node join
-	AddSpace Action = "add space" // free or add disk space, or delete keys
-	Inspect  Action = "inspect"   // find and correct a fault outside the cluster: in a flag, a file, a machine or the network
+	Start      Action = "start"       // start the named nodes with their data directories; without names, all that are stopped
+	Stop       Action = "stop"        // stop the named node; without a name, the node that advises it
+	AddNode    Action = "add node"    // let an empty node join
+	AddSpace   Action = "add space"   // free or add disk space
+	DeleteKeys Action = "delete keys" // delete keys by their names
+	FindKeys   Action = "dht du"      // list the keys that take the most space
+	Inspect    Action = "inspect"     // find and correct a fault outside the cluster: in a flag, a file, a machine or the network
 
 	// Join joins the node at the first address to the cluster at the second. The operator knows the addresses that are missing
 	// or "": the node is the one that advises it, and the cluster is where that node belongs.
 	Join Action = "dht join"
 	// JoinLosingData is like Join, but keeps only one side's value of each key that both sides have.
 	JoinLosingData Action = "dht join --lose-data"
+	// GiveAddresses runs dht join for the node at the address, with the addresses of the other members of its own cluster.
+	GiveAddresses Action = "give addresses"
 
-	Leave       Action = "dht leave"          // make the node that advises it standalone
-	LeaveAlone  Action = "dht leave --alone"  // like Leave, and let the node serve its keys
-	CancelLeave Action = "dht leave --cancel" // cancel the leave of the named node
+	Leave        Action = "dht leave"          // make the node that advises it standalone
+	LeaveAlone   Action = "dht leave --alone"  // like Leave, and let the node serve its keys
+	LeaveAndJoin Action = "leave and join"     // like Leave, and then join the node to its cluster again
+	CancelLeave  Action = "dht leave --cancel" // cancel the leave of the named node
 
 	Forget           Action = "dht forget"             // remove the named nodes, which are lost for good
 	ForgetLosingData Action = "dht forget --lose-data" // like Forget, and give up the keys that only those nodes have
+	GiveUpImport     Action = "give up import"         // stop the named joiner and forget it, which gives up the keys that it has not imported
 
-	Recover       Action = "dht raft recover --addr"      // make the node at the address a cluster of its own, with its replicas
-	JoinSurvivors Action = "join survivors"               // recover the other survivors, and join them to the cluster that advises it
-	AcceptLoss    Action = "dht raft recover --lose-data" // give up the keys that no survivor has brought
+	Recover        Action = "dht raft recover --addr"      // make the node at the address a cluster of its own, with its replicas
+	RecoverAndJoin Action = "recover and join"             // recover the node that advises it, and join it to the recovered cluster
+	JoinSurvivors  Action = "join survivors"               // recover the other survivors, and join them to the cluster that advises it
+	AcceptLoss     Action = "dht raft recover --lose-data" // give up the keys that no survivor has brought
 
 	LowerReplicas Action = "dht config replicas" // set the number of replicas to the target
 )

@@ -43,7 +43,7 @@ func TestClonedNodesDoNotDisplaceLiveNodes(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		m, copies := startProduction(c, dir)
 		for name, onCopy := range copies {
-			c.open("drill-"+name, onCopy) // without --join, a copy calls the peers in its Raft log
+			c.open("drill-"+name, onCopy, joining(m.names...))
 		}
 		c.expectUndisturbed(m.names...)
 
@@ -79,14 +79,14 @@ func TestCloneAdvertisingOriginalAddressIsRejected(t *testing.T) {
 	})
 }
 
-// A clone that starts while the original is down is indistinguishable from a moved volume.
+// A clone that starts while the original is down, with a member in its --join, is indistinguishable from a moved volume.
 func TestNodeReplacedByCloneReturnsOnlyAfterCloneStops(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		m, copies := startProduction(c, dir)
 		start := m.powerOff([]string{"b"})
-		c.start("moved", copies["b"])
+		c.start("moved", copies["b"], joining("a"))
 		c.put("moved", "k", "new")
 		c.awaitOneMap([]string{"a", "moved", "c"})
 

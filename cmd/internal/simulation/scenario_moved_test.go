@@ -98,22 +98,114 @@ func TestNodeMovesAgainWithOneContact(t *testing.T) {
 	}
 }
 
+// dialsOnlyCopies is an option that fails the test if the node dials an address outside the drill.
+func (c *cluster) dialsOnlyCopies(cfg *Config) {
+	dial := cfg.Dial
+	cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+		if !strings.HasPrefix(address, "drill-") {
+			c.t.Errorf("the copy of %s dials %s", cfg.Name, address)
+		}
+		return dial(ctx, address)
+	}
+}
+
+func TestCopyWithoutJoinDialsNoMemberUntilOperatorNamesOne(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m, copies := startProduction(c, dir)
+		m.stop([]string{"b"})
+		for range 2 {
+			c.open("drill-b", copies["b"], c.dialsOnlyCopies)
+			c.awaitNotReady("drill-b", "if its --join lists a running member")
+			c.stop("drill-b")
+		}
+
+		moved := c.open("moved", copies["b"])
+		c.awaitNotReady("moved", "has a new address")
+		c.join("moved", "a")
+		c.awaitReady(moved)
+
+		// The confirmation outlasts a restart, although no member calls the node now.
+		c.stop("moved")
+		m.stop([]string{"a", "c"})
+		if c.open("moved", copies["b"]).Membership().MayBeCopy() {
+			t.Error("the node withholds calls after a restart, although a member has confirmed its move")
+		}
+	})
+}
+
+func TestCopiesDoNotDialOriginalsAfterRestarts(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		c.shortLogs = true // a restarted node then begins with the map of a snapshot
+		_, copies := startProduction(c, dir)
+		drill := func(prefix string, meanwhile func()) {
+			for _, name := range []string{"b", "c"} {
+				c.open(prefix+name, copies[name], joining(prefix+"b", prefix+"c"), c.dialsOnlyCopies, func(cfg *Config) { cfg.ShortLogs = false })
+			}
+			time.Sleep(manyPolls)
+			meanwhile()
+			c.stop(prefix + "b")
+			c.stop(prefix + "c")
+		}
+		write := func() { c.put("drill-b", "k", "drill") }
+
+		drill("drill-", write)
+		drill("drill-", write)
+		drill("drill-2", func() {})
+		drill("drill-", func() {
+			_, err := c.forget("drill-b", "a", false)
+			harness.Must(t, err)
+			time.Sleep(manyPolls)
+		})
+		drill("drill-", write)
+		drill("drill-2", func() {})
+		c.expect("k", "v", abc...)
+	})
+}
+
+func TestNodesResumeAtFormerAddressesAfterStartAtWrongOnes(t *testing.T) {
+	t.Parallel()
+	for name, options := range map[string][]func(*Config){
+		"without a quorum there": nil,
+		"after a quorum there":   {withJoin("a:9", "b:9")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := memoryDir(t)
+			runSim(t, func(c *cluster) {
+				m := startMachines(c, dir, abc...)
+				m.formCluster(abc...)
+				c.put("a", "k", "v")
+				m.stop(abc)
+				for _, name := range []string{"a", "b"} {
+					m.open(name, append(options, c.at(name+":9"))...)
+				}
+				time.Sleep(manyPolls)
+				c.stop("a")
+				c.stop("b")
+
+				for _, name := range abc {
+					m.open(name)
+				}
+				for _, name := range abc {
+					c.awaitReady(c.node(name))
+				}
+				c.awaitOneMap(abc)
+				c.expect("k", "v", abc...)
+			})
+		})
+	}
+}
+
 func TestCopiesDoNotDialOriginalsWhileTheyForgetAndLeave(t *testing.T) {
 	t.Parallel()
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		_, copies := startProduction(c, dir)
-		watchDials := func(cfg *Config) {
-			dial := cfg.Dial
-			cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-				if !strings.HasPrefix(address, "drill-") {
-					t.Errorf("the copy of %s dials %s", cfg.Name, address)
-				}
-				return dial(ctx, address)
-			}
-		}
 		for _, name := range []string{"b", "c"} {
-			c.open("drill-"+name, copies[name], withJoin("drill-b:1", "drill-c:1"), watchDials)
+			c.open("drill-"+name, copies[name], withJoin("drill-b:1", "drill-c:1"), c.dialsOnlyCopies)
 		}
 		time.Sleep(manyPolls)
 

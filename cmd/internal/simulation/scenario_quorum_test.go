@@ -305,7 +305,7 @@ func TestRecoveryIsNotAdvisedWhenVotersAreOnlySlow(t *testing.T) {
 
 		c.awaitQuorumLoss("a")
 
-		problem := c.node("a").Membership().Quorum.Problem().Remedy
+		problem := c.node("a").Membership().Quorum.Problem().Remedy.Text
 		if strings.Contains(problem, "recover") || !strings.Contains(problem, "CPU limit") {
 			t.Errorf("got %q, want advice on starvation", problem)
 		}

@@ -119,8 +119,7 @@ func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 	}
 }
 
-// All nodes restart at new addresses, as containers do. They need --join contacts to find each other, unless one node
-// gets another's old address.
+// All nodes restart at new addresses, as containers do. They need contacts to find each other.
 func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 	const three, five = "10.0.0.1:1 10.0.0.2:1 10.0.0.3:1", "10.0.0.1:1 10.0.0.2:1 10.0.0.3:1 10.0.0.4:1 10.0.0.5:1"
 	tests := []struct {
@@ -133,7 +132,8 @@ func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 		{"each is told of one, which lacks the end of the log", "a:1 b:1 c:1 d:1 e:1", five, "10.0.0.1:1", ""},
 		{"a name stands for all", "a:1 b:1 c:1 d:1 e:1", five, "all:1", ""},
 		{"one is told of the others", "a:1 b:1 c:1", three, "", "10.0.0.2:1 10.0.0.3:1"},
-		{"they have changed places", "a:1 b:1 c:1", "b:1 c:1 a:1", "", ""},
+		{"they have changed places", "a:1 b:1 c:1", "b:1 c:1 a:1", "a:1 b:1 c:1", ""},
+		{"they have changed places, and one is told of the others", "a:1 b:1 c:1", "b:1 c:1 a:1", "", "c:1 a:1"},
 		{"one is where another one was", "a:1 b:1 c:1 d:1 e:1", "b:1 v:1 w:1 x:1 y:1", "b:1", ""},
 	}
 
@@ -173,7 +173,7 @@ func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 					m.open(name, c.at(now[i]), func(cfg *Config) { cfg.Join = contactsAt(tt.join) })
 				}
 				if tt.laterJoin != "" {
-					c.awaitQuorumLoss("n1") // no operator thinks of it earlier
+					c.awaitNotReady("n1", "has a new address") // no operator thinks of it earlier
 					report, err := c.node("n1").Join(ctx, contactsAt(tt.laterJoin))
 					if err != nil || !report.AlreadyMember {
 						c.t.Fatalf("join: got %+v, %v, want a member", report, err)
@@ -286,7 +286,7 @@ func TestRestartOfQuorumAtNewAddresses(t *testing.T) {
 		c.stop("a")
 		c.stop("b")
 		for _, name := range []string{"a", "b"} {
-			c.open(name, c.at(name+":2"), func(cfg *Config) { cfg.DataDir = dirs[name] })
+			c.open(name, c.at(name+":2"), joining("c"), func(cfg *Config) { cfg.DataDir = dirs[name] })
 		}
 		c.awaitReady(c.node("a"))
 		c.awaitReady(c.node("b"))

@@ -57,6 +57,7 @@ func (w *workload) runCopy(m *machines, name string) (violation error) {
 
 	cfg := c.config("copy-of-" + name)
 	onCopy(&cfg)
+	joining(others...)(&cfg)            // otherwise the clone would call no member
 	clone, err := node.Open(c.ctx, cfg) // c.open would count the clone as a member
 	if err != nil {
 		c.t.Fatalf("start a copy of %s: %v", name, err)

@@ -5,6 +5,7 @@ package status
 import (
 	"time"
 
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 )
@@ -38,6 +39,9 @@ type Status struct {
 	Events      []Event               `json:"events,omitempty"` // membership events, oldest first
 	Nodes       []NodeStatus          `json:"nodes"`            // sorted by name
 	Latencies   []float64             `json:"latencies"`        // the bucket bounds of the latency histograms, in seconds
+
+	// Steps are the steps that Reasons advise, in the same order.
+	Steps []remedy.Step `json:"-"`
 
 	// DifferingSettings lists the settings in which responding nodes differ. It does not affect Health.
 	DifferingSettings []SettingGroups `json:"differing_settings,omitempty"`

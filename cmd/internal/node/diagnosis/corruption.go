@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/cmd/internal/status"
 )
 
@@ -27,13 +28,13 @@ func isBlockedByCorruption(n status.NodeStatus) bool {
 // reportIrreparable reports corruption that needs an operator, even if the node is already unready for another reason.
 func (s *evaluation) reportIrreparable(node *status.NodeStatus) {
 	if node.Irreparable > 0 {
-		s.addReason("%s has %s that no other node can repair: its log names the file; "+
-			"if the log shows a read error, restart the node; to salvage the data, see dht join --help",
-			node.Name, english.Count(node.Irreparable, "corrupt replica", "corrupt replicas"))
+		s.addReason("%s has %s that no other node can repair: its log names the file; %s",
+			node.Name, english.Count(node.Irreparable, "corrupt replica", "corrupt replicas"),
+			remedy.Inspect.As("if the log shows a read error, restart the node; to salvage the data, see dht join --help"))
 	}
 
-	const advice = "its log names the file; take a backup, and start any nodes that are down or add a node; " +
-		"then restart the corrupt node; if the corruption remains, replace its disk, and keep the old disk until the cluster is healthy"
+	advice := remedy.Inspect.As("its log names the file; take a backup, and start any nodes that are down or add a node; " +
+		"then restart the corrupt node; if the corruption remains, replace its disk, and keep the old disk until the cluster is healthy")
 	switch node.FileDamage {
 	case status.DamageBlocksWrites:
 		s.addReason("%s takes no new values, because a corrupt file blocks its store: %s", node.Name, advice)

@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 )
@@ -16,7 +17,7 @@ func isDeadJoiner(m *partition.Map, id partition.NodeID) bool {
 	return member.CountRows(m, func(row *partition.Row) bool { return row.MinInSync == minimum && !row.HasData(id) }) > 0
 }
 
-func deadJoinerRemedy(name string) string {
-	return "; it has not received all its replicas, but counts as a member, so writes stop while any other node is down; " +
-		startOrForget(name)
+func deadJoinerRemedy(name string) remedy.Advice {
+	return remedy.Advisef("; it has not received all its replicas, but counts as a member, so writes stop while any other node is down; %s",
+		startOrForget(name))
 }

@@ -7,6 +7,7 @@ import (
 
 	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 )
@@ -35,8 +36,8 @@ func (s *evaluation) reportStalls() {
 	for _, n := range stalled {
 		longest = max(longest, n.DiskStall)
 	}
-	s.addReason("the storage of %s has hung for %s; requests resume when the storage responds; "+
-		"check the system log, and whether the storage is taking a snapshot or failing over", formatNames(stalled), english.Duration(longest))
+	s.addReason("the storage of %s has hung for %s; requests resume when the storage responds; %s", formatNames(stalled), english.Duration(longest),
+		remedy.Inspect.As("check the system log, and whether the storage is taking a snapshot or failing over"))
 }
 
 // A disk gets a note if its delay exceeds slowDiskFloor plus slowDiskFactor times the median delay.

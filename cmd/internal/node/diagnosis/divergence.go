@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/cmd/internal/status"
 )
 
@@ -53,4 +54,7 @@ func (s *evaluation) reportDivergence() {
 		s.Health = status.Degraded
 	}
 	s.Reasons = slices.Insert(s.Reasons, 0, reasons...)
+	if len(reasons) > 0 {
+		s.Steps = []remedy.Step{remedy.Inspect.As(divergenceAdvice)} // no other step is safe yet
+	}
 }

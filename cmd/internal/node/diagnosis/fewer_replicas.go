@@ -2,10 +2,12 @@ package diagnosis
 
 import (
 	"slices"
+	"strconv"
 	"time"
 
 	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
@@ -41,18 +43,18 @@ func (s *evaluation) offerFewerReplicas(m *partition.Map, spaces map[partition.N
 		}
 	}
 
-	first := "add a node or space"
+	first := remedy.Advisef("%s or %s", addNode, remedy.AddSpace.As("space"))
 	if slices.ContainsFunc(s.Nodes, isInMemory) {
-		first = "add a node"
+		first = remedy.Advisef("%s", addNode)
 	}
 	if len(lost) > 0 {
-		first = "bring " + formatNames(lost) + " back, or " + first
+		first = remedy.Advisef("%s, or %s", remedy.Start.As("bring "+formatNames(lost)+" back", namesOf(lost)...), first)
 	} else if s.NoRoom == 0 { // not even a forgotten node's replicas are missing
 		return
 	}
-	s.addReason("writes fail for lack of space: %s; if that takes too long, keep one replica less: dht config replicas %d; "+
+	s.addReason("writes fail for lack of space: %s; if that takes too long, keep one replica less: %s; "+
 		"that deletes replicas, and losing only %s can then lose acknowledged writes; when there is space again: dht config replicas %d",
-		first, fewer, english.Count(minInSync, "more node", "more nodes"), m.Settings.Replicas)
+		first, remedy.LowerReplicas.Command(strconv.Itoa(fewer)), english.Count(minInSync, "more node", "more nodes"), m.Settings.Replicas)
 }
 
 // writesWaitForSpace reports whether some partitions reject writes for lack of space, and no repair is underway that

@@ -2,7 +2,7 @@ package diagnosis
 
 import (
 	"pipelinedht/cmd/internal/english"
-	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/cmd/internal/remedy"
 )
 
 // reportMissingFounders reports the nodes of --bootstrap-expect that have never joined. They are not in the map, so the
@@ -11,7 +11,7 @@ func (s *evaluation) reportMissingFounders(names []string) {
 	if len(names) == 0 {
 		return
 	}
-	s.addReason("some founders of this cluster (--bootstrap-expect) have never joined: %s; check their logs, "+
-		"and check that all nodes can reach each other's ports; to continue without a founder: dht forget %s",
-		english.List(names, func(name string) string { return name }), shell.Operand(names[0]))
+	s.addReason("some founders of this cluster (--bootstrap-expect) have never joined: %s; %s; to continue without a founder: %s",
+		english.List(names, func(name string) string { return name }),
+		remedy.Inspect.As("check their logs, and check that all nodes can reach each other's ports"), remedy.Forget.Command(names[0]))
 }

@@ -1,29 +1,41 @@
 package diagnosis
 
 import (
-	"fmt"
-
 	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
 )
 
+// importSummary says what does not work until a joiner has imported its keys. Only the joiner knows which keys those are, so
+// the cluster cannot call any key missing.
+const importSummary = "listings, backups and requests for missing keys wait or fail"
+
 // DescribeLacking says which partitions a recovered cluster still waits for, and how to end the wait.
-func DescribeLacking(r *partition.Recovery) string {
-	return fmt.Sprintf("this cluster was recovered, and no survivor has brought an in-sync replica of %s; "+
-		"recover the other survivors, and join them to this cluster; "+
-		"only if there is no other survivor, accept that those keys are missing or stale: dht raft recover --lose-data",
-		english.Count(len(r.Lacking), "partition", "partitions"))
+func DescribeLacking(r *partition.Recovery) remedy.Advice {
+	return remedy.Advisef("this cluster was recovered, and no survivor has brought an in-sync replica of %s; %s; "+
+		"only if there is no other survivor, accept that those keys are missing or stale: %s",
+		english.Count(len(r.Lacking), "partition", "partitions"),
+		remedy.JoinSurvivors.As("recover the other survivors, and join them to this cluster"), remedy.AcceptLoss.Command())
 }
 
 // reportIncomplete says why the cluster refuses keys that a survivor or a joiner may still bring.
 func (s *evaluation) reportIncomplete(m *partition.Map) {
-	if m.Recovery.IsWaiting() {
+	if s.awaitsSurvivors {
 		s.addReason("%s", DescribeLacking(m.Recovery))
 	}
-	if importer, found := m.AwaitedImporter(0); found {
-		s.addReason("%s has joined, and until it has imported its keys, listings and requests for missing keys wait or fail; "+
-			"keep it running, or start it again; to give up its remaining keys instead, stop it, and run: dht forget %s",
-			importer.Name, shell.Operand(importer.Name))
+	importer, found := m.AwaitedImporter(0)
+	if !found {
+		return
 	}
+
+	name := importer.Name
+	giveUp := remedy.GiveUpImport.As("to give up its remaining keys instead, stop it, and run: dht forget "+shell.Operand(name), name)
+	if !m.IsDown(importer.ID) && s.countFull(m) > 0 {
+		s.addReason("%s has joined, but its import waits for space, and until it ends, %s; %s; %s",
+			name, importSummary, s.fullRemedy(s.Nodes), giveUp)
+		return
+	}
+	s.addReason("%s has joined, and until it has imported its keys, %s; keep it running, or %s; %s",
+		name, importSummary, remedy.Start.As("start it again", name), giveUp)
 }

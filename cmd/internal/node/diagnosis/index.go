@@ -26,7 +26,7 @@ func (s *evaluation) noteIndexes() {
 	if len(withoutRoom) > 0 {
 		note := "listings are slow, because there is no room for the key index on " + formatNames(withoutRoom)
 		if len(s.fullButReady()) == 0 { // otherwise reportFull has given the same advice
-			note += "; " + fullRemedy(withoutRoom)
+			note += "; " + s.fullRemedy(withoutRoom).Text
 		}
 		s.Notes = append(s.Notes, note)
 	}

@@ -32,7 +32,7 @@ func (s *evaluation) locksSummary() string {
 	if s.locks.BlockReads {
 		return "some locked keys cannot be read or written"
 	}
-	return "all keys can be read, but some locked keys cannot be written"
+	return s.readsPhrase() + "some locked keys cannot be written"
 }
 
 // reportStuckLocks counts the stuck locks, and names one.

@@ -92,6 +92,13 @@ func RenderMap(v health.View) *partition.Map {
 	return &shown
 }
 
+func namesOf(nodes []status.NodeStatus) (names []string) {
+	for _, n := range nodes {
+		names = append(names, n.Name)
+	}
+	return names
+}
+
 // formatNames lists the names of the first few nodes, and counts the rest.
 func formatNames(nodes []status.NodeStatus) string {
 	return english.List(nodes, func(n status.NodeStatus) string { return n.Name })

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/english"
-	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
@@ -72,20 +72,21 @@ func (s *evaluation) addBadLinks(node status.NodeStatus) {
 func (s *evaluation) reportSlowNodes(m *partition.Map, replaceAfter time.Duration) {
 	for _, sick := range s.SlowNodes {
 		text, isKnown := slowCauses[sick.Cause]
+		inspect := remedy.Inspect.As(text.advice)
 		switch {
 		case sick.Peer != "":
 			s.addReason("the link between %s and %s is broken or slow, so their primaries move to other nodes where possible; %s",
-				sick.Node, sick.Peer, text.advice)
+				sick.Node, sick.Peer, inspect)
 		case !isKnown: // from a later release
 			s.addReason("%s is slow because of its %s", sick.Node, sick.Cause)
 		case sick.Bypassed && s.shouldBeReplaced(sick.Node, m, replaceAfter):
 			s.addReason("%s %s; the cluster has bypassed it for over %s, but does not rebuild the replicas of a running node; "+
-				"if you stop the node, the rebuild starts after another %[3]s; to skip that wait, stop the node and run: dht forget %[4]s",
-				sick.Node, text.symptom, english.Duration(replaceAfter), shell.Operand(sick.Node))
+				"if you %[4]s, the rebuild starts after another %[3]s; to skip that wait, stop the node and run: %[5]s",
+				sick.Node, text.symptom, english.Duration(replaceAfter), remedy.Stop.As("stop the node", sick.Node), remedy.Forget.Command(sick.Node))
 		case sick.Bypassed:
-			s.addReason("%s %s; the cluster bypasses it until it has been healthy for a while; %s", sick.Node, text.symptom, text.advice)
+			s.addReason("%s %s; the cluster bypasses it until it has been healthy for a while; %s", sick.Node, text.symptom, inspect)
 		default:
-			s.addReason("%s %s; %s", sick.Node, text.symptom, text.advice)
+			s.addReason("%s %s; %s", sick.Node, text.symptom, inspect)
 		}
 	}
 }
