@@ -276,6 +276,7 @@ func TestSalvageOfThreeCorruptReplicasFindsEveryKey(t *testing.T) {
 			c.start(name, onDisk)
 			c.join(name, "new")
 		}
+		c.acceptLoss("new")
 
 		for key, value := range values {
 			c.expect(key, value, "new")

@@ -121,6 +121,8 @@ func TestRecoverDirectoryKeepsData(t *testing.T) {
 		}
 
 		c.start("a", disk)
+		c.expectOnly("a", nil, append(all, "absent")) // the node cannot tell a missing key from a missing replica
+		c.acceptLoss("a")
 		c.expectAll(all, "v", "a")
 		c.put("a", "later", "v")
 		all = append(all, "later")
@@ -278,7 +280,6 @@ func TestNodeRecoveredDuringMergeLosesNothing(t *testing.T) {
 					t.Fatal(err)
 				}
 				errIs(t, <-joined, partition.ErrUnavailable)
-				c.acceptLoss("c")
 			} else {
 				raft := datadir.RaftDir(dir, c.node("c").Membership().Record.Generation)
 				c.stop("c")
@@ -293,6 +294,7 @@ func TestNodeRecoveredDuringMergeLosesNothing(t *testing.T) {
 				c.start("c", disk)
 			}
 
+			c.acceptLoss("c")
 			c.expectAll(all, "v", "c")
 			if heal(); replicas == 3 { // with one replica, c's partitions would have to be reset first
 				c.join("c", "a")
