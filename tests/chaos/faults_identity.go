@@ -49,7 +49,7 @@ func (s *faultState) runCopy() {
 		Name: original.Name, Dir: dir, Durable: true, Program: s.program, Env: s.env, Args: s.args(original, s.zonesConfigured),
 	})
 	s.must(os.Rename(original.DataDir+".copy", clone.DataDir))
-	clone.Launch(harness.FreePort(s.t))
+	clone.Launch(harness.FreePort(s.t), "--join", s.randomMember(original).Address()) // otherwise it would call no member
 	defer clone.Kill()
 
 	s.must(harness.PollEvery(retryInterval, readyTimeout, func() error {
