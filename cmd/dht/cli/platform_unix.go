@@ -2,11 +2,7 @@
 
 package cli
 
-import (
-	"os/signal"
-
-	"golang.org/x/sys/unix"
-)
+import "golang.org/x/sys/unix"
 
 const (
 	// endOfInputKeys is the key combination that ends standard input in a terminal.
@@ -14,6 +10,3 @@ const (
 	// errConnRefused is the error of a connection to a port where nothing listens.
 	errConnRefused = unix.ECONNREFUSED
 )
-
-// setUpProcess makes a write beyond the file size limit return an error, instead of killing the process.
-func setUpProcess() { signal.Ignore(unix.SIGXFSZ) }

@@ -8,6 +8,3 @@ const (
 	// errConnRefused is the error of a connection to a port where nothing listens.
 	errConnRefused = windows.WSAECONNREFUSED
 )
-
-// setUpProcess does nothing: Windows has no signal for a file that is too large.
-func setUpProcess() {}

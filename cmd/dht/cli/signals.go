@@ -4,22 +4,22 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 )
 
-// isUnderNohup is computed at startup, because installing a SIGHUP handler changes the result of signal.Ignored.
-var isUnderNohup = signal.Ignored(syscall.SIGHUP)
+// WithoutIgnored returns the signals that this process does not ignore. Pass only these to signal.Notify, which would cancel an
+// inherited "ignore", also for child processes. nohup ignores SIGHUP, and a script's "&" ignores SIGINT. Go's runtime
+// keeps only these two ignored.
+func WithoutIgnored(signals ...os.Signal) []os.Signal {
+	return slices.DeleteFunc(slices.Clone(signals), signal.Ignored)
+}
 
 // Interruptible returns a context that SIGINT, SIGTERM or SIGHUP cancels. Another signal, after ForceExitDelay, kills
 // the process without cleanup.
 func Interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
-	signals := []os.Signal{syscall.SIGINT, syscall.SIGTERM}
-	if !isUnderNohup {
-		signals = append(signals, syscall.SIGHUP)
-	}
-
-	ctx, cancel := signal.NotifyContext(ctx, signals...)
+	ctx, cancel := signal.NotifyContext(ctx, WithoutIgnored(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)...)
 	context.AfterFunc(ctx, func() { time.AfterFunc(ForceExitDelay, cancel) })
 	return ctx, func() {
 		if ctx.Err() == nil { // after a signal keep the handler, since a duplicate may arrive during cleanup

@@ -29,8 +29,6 @@ func TestDuplicateSignalInterruptsOnce(t *testing.T) {
 
 // Closing the terminal must not leave a partial backup file or a bucket lock behind.
 func TestSIGHUPInterruptsCommand(t *testing.T) {
-	defer func(was bool) { isUnderNohup = was }(isUnderNohup)
-	isUnderNohup = false
 	ctx, stop := Interruptible(t.Context())
 	defer stop()
 
