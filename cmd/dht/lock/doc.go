@@ -1,2 +1,3 @@
-// Package lock is dht lock. waiter.go acquires the lock, and supervise_* and process_tree_* run the command under it.
+// Package lock is dht lock. waiter.go acquires the lock, supervise_* run the command under it, and job_unix.go finds and
+// stops the command's processes.
 package lock

@@ -5,8 +5,12 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 	"syscall"
 )
+
+// Positions in /proc/PID/stat, counted from the field after the name.
+const stateField, parentField, threadsField = 0, 1, 17
 
 // listProcesses returns all visible processes.
 func listProcesses() (all []processEntry) {
@@ -17,12 +21,12 @@ func listProcesses() (all []processEntry) {
 			continue
 		}
 
-		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat") // empty if the process has exited
-		afterName := stat[bytes.LastIndexByte(stat, ')')+1:]      // the name may contain anything
-		var state string
-		var parent int
-		if _, err := fmt.Sscan(string(afterName), &state, &parent); err == nil {
-			all = append(all, processEntry{id, parent, state == "Z"})
+		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat")                 // empty if the process has exited
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])) // the name may contain anything
+		if len(fields) > threadsField {
+			parent, _ := strconv.Atoi(fields[parentField])
+			// The state is the main thread's, which may have exited alone.
+			all = append(all, processEntry{id, parent, fields[stateField] == "Z" && fields[threadsField] == "1"})
 		}
 	}
 	return all
@@ -30,8 +34,14 @@ func listProcesses() (all []processEntry) {
 
 // hasEnvironment reports whether a process was started with an entry in its environment.
 func hasEnvironment(id int, entry string) bool {
-	environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", id)) // empty for another user's process
-	return bytes.Contains(environment, []byte(entry))
+	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", id))
+	for _, thread := range threads {
+		// Empty for another user's process, and for a thread that has exited.
+		if environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/environ", id, thread.Name())); len(environment) > 0 {
+			return bytes.Contains(environment, []byte(entry))
+		}
+	}
+	return false
 }
 
 // ignoresSignal reports whether a process is known to ignore a signal.

@@ -1,0 +1,173 @@
+package lock
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
+)
+
+// threadsVariable turns the test binary into a process whose main thread has exited, as after pthread_exit. Its value is the
+// number of that process in a processTree.
+const threadsVariable = "DHTTEST_THREADS"
+
+// Only init is sure to run on the main thread.
+func init() {
+	number := os.Getenv(threadsVariable)
+	if number == "" {
+		return
+	}
+
+	terminated := make(chan os.Signal, 1)
+	signal.Notify(terminated, syscall.SIGTERM)
+	time.AfterFunc(time.Minute, func() { os.Exit(1) })
+	go func() {
+		for stat := []byte(nil); !bytes.Contains(stat, []byte(") Z ")); time.Sleep(time.Millisecond) {
+			stat, _ = os.ReadFile("/proc/self/stat")
+		}
+		_ = os.WriteFile("ready."+number, nil, 0o600) // the test misses these files if that fails
+		<-terminated
+		_ = os.WriteFile("cleaned."+number, nil, 0o600)
+		os.Exit(0)
+	}()
+	syscall.Syscall(syscall.SYS_EXIT, 0, 0, 0)
+}
+
+// processTree is a random job, as scripts in a directory. Process number n creates these files:
+//
+//	ready.n     when it has set up its handling of SIGTERM
+//	cleaned.n   if it handles SIGTERM, at the end of its cleanup
+//	step.n      if it does not, and has gone on to its next step
+type processTree struct {
+	t        *testing.T
+	rng      *rand.Rand
+	dir      string
+	scripts  []string
+	handlers int
+}
+
+// add adds a process with descendants down to the given depth, and returns the command that runs it.
+func (tree *processTree) add(depth int) string {
+	number := len(tree.scripts)
+	tree.scripts = append(tree.scripts, "")
+	child := func() string {
+		if depth == 0 {
+			return "sleep 60"
+		}
+		return tree.add(depth - 1)
+	}
+
+	const ready, step = ": >ready.$N; ", "; : >step.$N"
+	shell, script := "sh", ""
+	switch tree.rng.IntN(10) {
+	case 0, 1:
+		script = ready + child() + step
+	case 2:
+		script = ready + child() + " & " + child() + " & " + child() + " & wait" + step
+	case 3: // the reader is no descendant of the writer
+		script = ready + child() + " | { read line" + step + "; }"
+	case 4: // the child loses its parent
+		script = "(" + child() + " &); " + ready + child() + step
+	case 5: // the child has its own process group, and the shell goes on if the child is suspended
+		shell, script = "bash", "set -m; "+ready+child()+step
+	case 6, 7:
+		tree.handlers++
+		script = child() + " & sleep 60 & trap 'sleep 0.05 && : >cleaned.$N; exit' TERM; " + ready + "wait"
+	case 8:
+		script = child() + " & trap '' TERM; " + ready + "sleep 60" + step
+	case 9:
+		tree.handlers++
+		script = fmt.Sprintf(`%s=$N exec "$TEST_BINARY"`, threadsVariable)
+	}
+
+	tree.scripts[number] = fmt.Sprintf("N=%d; %s", number, script)
+	harness.Must(tree.t, os.WriteFile(filepath.Join(tree.dir, fmt.Sprint(number)), []byte(tree.scripts[number]), 0o600))
+	return fmt.Sprintf("%s ./%d", shell, number)
+}
+
+func (tree *processTree) files(kind string) []string {
+	names, _ := filepath.Glob(filepath.Join(tree.dir, kind+".*")) // the pattern is valid
+	return names
+}
+
+func (tree *processTree) await(kind string, want int) error {
+	return harness.PollEvery(5*time.Millisecond, 20*time.Second, func() error {
+		if got := tree.files(kind); len(got) != want {
+			return fmt.Errorf("got %q, want %d such files", got, want)
+		}
+		return nil
+	})
+}
+
+// startObserved starts a job, and returns a function that reports whether any of its processes is running. That does not
+// rely on job.scan: every process inherits the writing end of a pipe.
+func startObserved(t *testing.T, cmd *exec.Cmd) (_ *job, isRunning func() bool) {
+	t.Helper()
+	var ends [2]int
+	harness.Must(t, syscall.Pipe2(ends[:], syscall.O_CLOEXEC|syscall.O_NONBLOCK))
+	writer := os.NewFile(uintptr(ends[1]), "pipe")
+	defer writer.Close()
+
+	cmd.ExtraFiles = []*os.File{writer}
+	j, err := startJob(cmd)
+	harness.Must(t, err)
+	t.Cleanup(func() {
+		j.stop(t.Context()) // that context is done, so this kills at once
+		_ = cmd.Wait()      // it was killed
+		syscall.Close(ends[0])
+	})
+	return j, func() bool {
+		_, err := syscall.Read(ends[0], make([]byte, 1))
+		return err == syscall.EAGAIN
+	}
+}
+
+func TestStoppedJobStartsNoStepButCleansUpAndEnds(t *testing.T) {
+	harness.Need(t, "bash")
+	self, err := os.Executable()
+	harness.Must(t, err)
+	seed := soak.Seed(t)
+
+	for round := range soak.Size(uint64(10), 100) {
+		t.Run(fmt.Sprint(round), func(t *testing.T) {
+			tree := &processTree{t: t, rng: harness.Rand(seed, round), dir: t.TempDir()}
+			cmd := exec.Command("sh", "-c", tree.add(3)+" & "+tree.add(3)+" & "+tree.add(1)+"; : >step.job")
+			cmd.Dir, cmd.Env = tree.dir, append(os.Environ(), "TEST_BINARY="+self)
+			j, isRunning := startObserved(t, cmd)
+			harness.Must(t, tree.await("ready", len(tree.scripts)))
+
+			// The lock expires as soon as the last cleanup has finished.
+			expiring, expire := context.WithCancel(t.Context())
+			cleaned := make(chan error, 1)
+			go func() {
+				cleaned <- tree.await("cleaned", tree.handlers)
+				expire()
+			}()
+			j.stop(expiring)
+
+			if isRunning() {
+				t.Error("a process of the job is still running")
+			}
+			if err := <-cleaned; err != nil {
+				t.Errorf("a process that handles SIGTERM has not finished its cleanup: %v", err)
+			}
+			if steps := tree.files("step"); len(steps) > 0 {
+				t.Errorf("scripts have gone on to their next step: %q", steps)
+			}
+			if t.Failed() {
+				t.Logf("the scripts:\n%s", strings.Join(tree.scripts, "\n"))
+			}
+		})
+	}
+}
