@@ -53,4 +53,10 @@ build_tarball() {
 }
 
 if works python3 -c 'import pip'; then build_wheel; else echo "no Python package: it needs python3 with pip"; fi
-if works npm --version && works tsc --version; then build_tarball; else echo "no JavaScript package: it needs npm and tsc"; fi
+# An older tsc rejects the target of build-javascript.mjs.
+if works npm --version && works tsc --target es2026 --version; then
+	build_tarball
+else
+	typescript=$(sed -n 's/.*"typescript": "\([^"]*\)".*/\1/p' package.json)
+	echo "no JavaScript package: it needs npm, and a tsc that knows ES2026: npm install --global typescript@$typescript"
+fi

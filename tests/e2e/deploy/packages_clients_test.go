@@ -130,15 +130,23 @@ func TestPythonDevVersionSortsAfterItsReleaseCandidate(t *testing.T) {
 	p.expect("pipelinedht-1.3.0rc1.post0.dev20270102150405+a123456789ab-py3-none-any.whl\n", "sh", "-c", "ls *.whl")
 }
 
-// Whoever runs make dist for a binary or an image may have nothing but Go.
-func TestClientPackagesAreSkippedWithoutPythonAndNpm(t *testing.T) {
+// Whoever runs make dist for a binary or an image may have nothing but Go, or an old TypeScript.
+func TestClientPackagesAreSkippedWithoutTheirTools(t *testing.T) {
 	t.Parallel()
 	script, err := filepath.Abs(filepath.Join(moduleRoot, "deploy", "package-clients.sh"))
 	must(t, err)
-	p := newProject(t)
-	for _, program := range []string{"python3", "npm"} {
-		must(t, os.WriteFile(filepath.Join(p.dir, program), []byte("#!/bin/sh\nexit 127\n"), 0o700))
+	want := "no Python package: it needs python3 with pip\n" +
+		"no JavaScript package: it needs npm, and a tsc that knows ES2026: npm install --global typescript@" +
+		harness.MatchIn(t, "package.json", `"typescript": "(.*)"`) + "\n"
+
+	for _, programs := range []map[string]string{
+		{"python3": "exit 127", "npm": "exit 127"},
+		{"python3": "exit 127", "tsc": `case "$*" in *es2026*) exit 1; esac`},
+	} {
+		p := newProject(t)
+		for name, body := range programs {
+			must(t, os.WriteFile(filepath.Join(p.dir, name), []byte("#!/bin/sh\n"+body+"\n"), 0o700))
+		}
+		p.expect(want, "env", "PATH="+p.dir+":"+os.Getenv("PATH"), "sh", script, "v1.2.3", "dist")
 	}
-	p.expect("no Python package: it needs python3 with pip\nno JavaScript package: it needs npm and tsc\n",
-		"env", "PATH="+p.dir+":"+os.Getenv("PATH"), "sh", script, "v1.2.3", "dist")
 }
