@@ -281,7 +281,9 @@ func TestHelmRejectsBadValues(t *testing.T) {
 		"backup: {repository: /tmp/backup}":            "repository",
 		"backup: {repository: /backup}":                "needs backup.claimName",
 		"image: {repository: 'dht:v1', tag: v2}":       "move it to image.tag",
-		"tls: {allowPlain: true}":                      "need tls.secretName",
+		"tls: {clientCASecretName: a}":                 "needs tls.secretName",
+		"service: {type: LoadBalancer}":                "unencrypted",
+		"service: {type: NodePort}":                    "unencrypted",
 		"monitoring: {alerts: true}":                   "needs monitoring.podMonitor",
 		"podLabels: {app: shop}":                       `cannot set "app"`,
 		"extraArgs: [--secret=hidden]":                 "cannot have --secret:",
@@ -405,8 +407,9 @@ func TestNodeRunsWithSettingsFromHelmChart(t *testing.T) {
 	}
 	secrets := map[string]map[string][]byte{"node-certs": certificate("node"), "server-cert": certificate("server"), "client-ca": certificate("client")}
 	for name, values := range map[string]string{
-		"all features":    allChartFeatures,
-		"a switch to TLS": "{auth: {generate: true}, tls: {secretName: server-cert, allowPlain: true}, extraArgs: [--partitions=4]}",
+		"all features":          allChartFeatures,
+		"published without TLS": "{auth: {generate: true}, service: {type: NodePort}, tls: {allowPlain: true}, extraArgs: [--partitions=4]}",
+		"a switch to TLS":       "{auth: {generate: true}, tls: {secretName: server-cert, allowPlain: true}, extraArgs: [--partitions=4]}",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
