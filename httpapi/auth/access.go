@@ -75,7 +75,6 @@ func OpenAccess(cfg AccessConfig) (a *Access, err error) {
 		logger := cmp.Or(cfg.Logger, slog.Default())
 		a.file, err = reload.Open(logger, func(files []reload.File, previous **acl) (*acl, error) {
 			list, err := parseACL(files, previous)
-			list.warnOfEmptyToken(logger, cfg.Tokens)
 			list.warnOfWildcards(logger, cfg.Tokens)
 			return list, err
 		}, cfg.Tokens)
@@ -188,8 +187,6 @@ func (a *Access) authenticate(list *acl, c kv.Caller) (*token, error) {
 		return a.authenticateByCertificate(list, c.TLS)
 	case c.NumTokens > 1:
 		return nil, errTwoTokens // a proxy may have checked a different token than this node would use
-	case c.Token == "": // reject an empty token even if the file contains its hash
-		return nil, errUnknownToken
 	}
 
 	hash := sha256.Sum256([]byte(c.Token))

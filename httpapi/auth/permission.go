@@ -46,5 +46,5 @@ func parsePermission(text string) (p kv.Permission, prefix string, err error) {
 	}
 
 	return kv.Nobody, "", fmt.Errorf("unknown permission %q: write read:PREFIX, write:PREFIX, membership or metrics; "+
-		"read: is for all keys", text)
+		"read: is for all keys", excerpt.UnlessSecret(text))
 }

@@ -1,6 +1,8 @@
 package auth_test
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"io/fs"
 	"path/filepath"
@@ -40,18 +42,24 @@ func TestNewTokenGrantsExactlyWhatWasRequested(t *testing.T) {
 
 func TestTokensFileErrorsNameTheLine(t *testing.T) {
 	hash := strings.Repeat("0123456789abcdef", 4)
+	empty := sha256.Sum256(nil)
 	for text, want := range map[string]string{
-		"":                           "has no tokens",
-		"# only this":                "has no tokens",
-		"web":                        "line 1: write the name, the token's hash and its permissions",
-		"\nweb " + hash:              "line 2: write the name",
-		"web abc read:":              "line 1: the second field is not a SHA-256",
-		"web " + hash + "00 read:":   "line 1: the second field is not a SHA-256",
-		"web " + hash + " read":      `line 1: unknown permission "read": write read:PREFIX`,
-		"web " + hash + " metrics:a": `unknown permission "metrics:a"`,
-		"web " + hash + " read:%zz":  "read:%zz: the prefix is not percent-encoded",
-		"a:b " + hash + " read:":     "has a ':'",
-		"a " + hash + " read:\nb " + hash + " write:": "line 2: an earlier line is for the same token, certificate name or anonymous clients",
+		"":                                      "has no tokens",
+		"# only this":                           "has no tokens",
+		"web":                                   "line 1: write the name, the token's hash and its permissions",
+		"\nweb " + hash:                         "line 2: write the name",
+		"web abc read:":                         "line 1: the second field is not a SHA-256",
+		"web " + hash + "00 read:":              "line 1: the second field is not a SHA-256",
+		"web " + hash + " read":                 `line 1: unknown permission "read": write read:PREFIX`,
+		"web " + hash + " metrics:a":            `unknown permission "metrics:a"`,
+		"web " + hash + " read:%zz":             "read:%zz: the prefix is not percent-encoded",
+		"web " + hash + " read:#news/":          "line 1: a word contains a #",
+		"web " + hash + " write:chat/#general/": "line 1: a word contains a #",
+		"web " + hash + " read:a/# why":         "line 1: a word contains a #",
+		"web " + hash + " #read:":               "line 1: write the name",
+		"web " + hex.EncodeToString(empty[:]) + " read:": "line 1: the hash is that of an empty token",
+		"a:b " + hash + " read:":                         "has a ':'",
+		"a " + hash + " read:\nb " + hash + " write:":    "line 2: an earlier line is for the same token, certificate name or anonymous clients",
 	} {
 		if _, err := auth.OpenAccess(auth.AccessConfig{Tokens: writeTokens(t, text)}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
@@ -59,5 +67,29 @@ func TestTokensFileErrorsNameTheLine(t *testing.T) {
 	}
 	if _, err := auth.OpenAccess(auth.AccessConfig{Tokens: filepath.Join(t.TempDir(), "none")}); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("without a file: got %v", err)
+	}
+}
+
+func TestCommentAfterEntryGrantsNothing(t *testing.T) {
+	text, line, err := auth.NewToken("web", []string{"read:users/"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	access := openAccess(t, writeTokens(t, "#a#b\n\t# c\n"+line+" #read: for#now\n"))
+	if err := access.Authorize(withToken(text), kv.ReadKeys, "users/7"); err != nil {
+		t.Errorf("the entry's own prefix: %v", err)
+	}
+	if err := access.Authorize(withToken(text), kv.ReadKeys, "k"); codeOf(err) != kv.PermissionDenied {
+		t.Errorf("another key: got %v, want a denial", err)
+	}
+}
+
+// The token may have been pasted into the file, or the path may be that of the secret file.
+func TestTokensFileErrorsDoNotQuoteSecrets(t *testing.T) {
+	const secret = "k7:Qm2,vX9pL4zR8wT5n"
+	for _, text := range []string{secret, "web " + secret + " read:", secret + " read: write:", "web - " + secret, "web certificate read: " + secret} {
+		if _, err := auth.OpenAccess(auth.AccessConfig{Tokens: writeTokens(t, text)}); err == nil || strings.Contains(err.Error(), secret) {
+			t.Errorf("%q: got %v, want an error without the secret", text, err)
+		}
 	}
 }
