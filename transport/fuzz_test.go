@@ -61,7 +61,7 @@ func FuzzListener(f *testing.F) {
 
 	hello := make([]byte, 4096)
 	client, server := net.Pipe()
-	go tls.Client(client, credentials.dialConfig()).Handshake()
+	go tls.Client(client, credentials.tlsConfig()).Handshake()
 	n, err := server.Read(hello)
 	if err != nil {
 		f.Fatal(err)

@@ -56,7 +56,7 @@ func TestNodeHandshakeDoesNotWaitInClientQueue(t *testing.T) {
 		l.nextSlot().clientQueue.enter()
 
 		near, far := net.Pipe()
-		go tls.Client(near, credentials.dialConfig()).Handshake()
+		go tls.Client(near, credentials.tlsConfig()).Handshake()
 		if !(&Accepted{Conn: far, listener: l}).ConnectionState().HandshakeComplete {
 			t.Error("the node's handshake failed while a client had the turn")
 		}

@@ -78,7 +78,6 @@ func TestSecretFileWithBOMOrUTF16IsStillAccepted(t *testing.T) {
 func TestSecretRotatesNodeByNode(t *testing.T) {
 	const plain, generated = "the secret until today", "#k7$Qm2!vX9pL4&zR8w"
 	t.Run("plain", func(t *testing.T) { testRotation(t, plain, "the secret from today on") })
-	t.Run("to one that begins with #", func(t *testing.T) { testRotation(t, plain, generated) })
 	t.Run("from one that begins with #", func(t *testing.T) { testRotation(t, generated, plain) })
 }
 

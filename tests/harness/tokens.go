@@ -5,6 +5,9 @@ import (
 	"strings"
 )
 
+// Secret is a value for --secret, without which a node with tokens has no peers.
+const Secret = "a secret of the tests"
+
 // TokenFile is a file for --tokens, and its tokens in plain text.
 type TokenFile struct {
 	Path   string

@@ -80,7 +80,7 @@ func TestSecretRotationUnderLoad(t *testing.T) {
 			for _, name := range names {
 				w.use(slices.DeleteFunc(slices.Clone(names), func(other string) bool { return other == name }))
 				m.stop([]string{name})
-				m.open(name, func(cfg *Config) { cfg.SecretFile, cfg.Plain = files[name], plain })
+				m.open(name, func(cfg *Config) { cfg.SecretFile, cfg.PlainNodes = files[name], plain })
 				m.release(name)
 				c.awaitReady(c.node(name))
 				w.use(names)

@@ -19,9 +19,10 @@ func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 	tokens.Add(t, "web", "read:web/", "write:web/")
 	tokens.Add(t, "reader", "read:")
 
+	args := []string{"--tokens", tokens.Path, "--secret", harness.Secret}
 	var nodes []*harness.Node
 	for _, name := range []string{"peer1", "peer2"} {
-		nodes = append(nodes, harness.StartSpec(t, harness.Spec{Name: name, Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path}}))
+		nodes = append(nodes, harness.StartSpec(t, harness.Spec{Name: name, Token: tokens.ByName["admin"], Args: args}))
 	}
 	must(t, nodes[1].Join(nodes[0].Contact()))
 	pairs := harness.NumberedPairs("web/", 20).Union(harness.NumberedPairs("other/", 20)) // each node is primary for some

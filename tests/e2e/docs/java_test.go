@@ -208,7 +208,8 @@ func newPaymentsFixture(t *testing.T, classes string, size int) *paymentsFixture
 
 	f := &paymentsFixture{t: t, classes: classes, ca: ca, token: tokens.ByName["payments"]}
 	f.nodes = harness.ClusterOf(t, size, harness.Spec{Durable: true, Token: tokens.ByName["admin"], Args: []string{
-		"--partitions", "16", "--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"),
+		"--partitions", "16", "--secret", harness.Secret, "--tokens", tokens.Path,
+		"--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"),
 	}})
 	harness.AwaitSettled(t, f.nodes)
 	if size >= 3 {

@@ -45,7 +45,7 @@ func TestMetricsReferenceMatchesNode(t *testing.T) {
 	tokens := harness.NewTokenFile(t)
 	start := func(name string) *harness.Node {
 		return harness.StartSpec(t, harness.Spec{Name: name, Token: tokens.ByName["admin"], Args: []string{
-			"--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
+			"--secret", harness.Secret, "--tokens", tokens.Path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
 	}
 	n := start("peer1")
 	must(t, start("peer2").Join(n.Contact()))

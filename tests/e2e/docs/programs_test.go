@@ -35,8 +35,9 @@ func withAndWithoutTokens(t *testing.T, size int, permissions string, test func(
 		tokens := harness.NewTokenFile(t)
 		tokens.Add(t, "example", strings.Fields(permissions)...)
 		c := exampleCluster{token: tokens.ByName["example"]}
+		args := []string{"--tokens", tokens.Path, "--secret", harness.Secret}
 		for i := range size {
-			n := harness.StartSpec(t, harness.Spec{Name: fmt.Sprintf("peer%d", i+1), Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path}})
+			n := harness.StartSpec(t, harness.Spec{Name: fmt.Sprintf("peer%d", i+1), Token: tokens.ByName["admin"], Args: args})
 			if c.nodes = append(c.nodes, n); i > 0 {
 				must(t, n.Join(c.nodes[0].Contact()))
 			}
