@@ -48,3 +48,14 @@ func TestServeUsesExistingFolderNamedTilde(t *testing.T) {
 		t.Errorf("first line: got %q, want the directory in it", got)
 	}
 }
+
+// The image's variable cannot be removed, only overridden.
+func TestServeAdvisesEmptyVariableToDropDataDirectoryOfImage(t *testing.T) {
+	image := []string{"DHT_IN_MEMORY=true", "DHT_DATA_DIR=" + t.TempDir()}
+	if got := dht.Run(t, "", image, "serve", "--port", "0"); !strings.Contains(got.Stderr, "set DHT_DATA_DIR to an empty value") {
+		t.Errorf("got %+v, want advice that works in the image", got)
+	}
+	if got := dht.StartNode(t, append([]string{"DHT_DATA_DIR="}, image...), "--name", "peer1").Stdout.String(); !strings.Contains(got, "in memory") {
+		t.Errorf("after following the advice: got %q, want a node in memory", got)
+	}
+}
