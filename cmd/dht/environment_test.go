@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 func TestEnvironmentToleratesCRLFAndBOM(t *testing.T) {
@@ -15,11 +16,43 @@ func TestEnvironmentToleratesCRLFAndBOM(t *testing.T) {
 	if err := os.WriteFile(secret, []byte("\uFEFF\r\nthe secret of this cluster\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n := dht.StartNode(t, []string{"DHT_PARTITIONS=8\r", "DHT_LOG_LEVEL=info\r", "DHT_ZONE=a\r", "DHT_SECRET_FILE=" + secret + "\r", "DHT_NAME=\"peer1\""})
-	if got := n.Stderr.String(); !strings.Contains(got, "quotes or spaces around DHT_NAME count") {
-		t.Errorf("a name with quotes: the node says %q", got)
-	}
+	n := dht.StartNode(t, []string{"DHT_PARTITIONS=8\r", "DHT_LOG_LEVEL=info\r", "DHT_ZONE=a\r", "DHT_SECRET_FILE=" + secret + "\r", "DHT_NAME= peer1\r"})
 	dht.Run(t, "", []string{"DHT_ADDR=" + n.Address + "\r", "DHT_TIMEOUT= 9s\r"}, "put", "k", "v").Expect(t, "put", cli.ExitOK, "")
+}
+
+// "docker run --env-file" passes quotes on.
+func TestServeRefusesQuotedVariable(t *testing.T) {
+	for _, variable := range []string{`DHT_NAME="hidden"`, "DHT_SECRET='a secret that stays hidden'\r", `DHT_TOKENS="hidden"`} {
+		got := dht.Run(t, "", []string{variable}, "serve", "--weight", "0") // the weight ends a node that accepts the variable
+		name, _, _ := strings.Cut(variable, "=")
+		if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, name+" has quotes") || strings.Contains(got.Stderr, "hidden") {
+			t.Errorf("%s: got %+v, want a usage error that names the variable, but not its value", variable, got)
+		}
+	}
+}
+
+func TestErrorsDoNotPrintSecretGivenInsteadOfPath(t *testing.T) {
+	for _, secret := range []string{"ZJ4XKQ7HIDDENM2PLW5RTY6NCA", "/k7Qm2HIDDEN9pL4/R8wT5nA==", "-----BEGIN PRIVATE KEY-----\nMC4/HIDDEN\n"} {
+		for _, c := range []struct{ variable, line string }{
+			{"DHT_TOKENS", "serve --port 0"},
+			{"DHT_SECRET_FILE", "serve --port 0"},
+			{"DHT_NODE_CERTS", "serve --port 0"},
+			{"DHT_TLS_KEY", "serve --port 0 --tls-cert " + os.DevNull},
+			{"DHT_TOKEN_FILE", "get k --addr " + harness.DeadAddress(t)},
+			{"DHT_KEY", "get k --addr https://" + harness.DeadAddress(t)},
+		} {
+			t.Run(c.variable, func(t *testing.T) {
+				t.Setenv(c.variable, secret)
+				if c.variable == "DHT_KEY" {
+					t.Setenv("DHT_CERT", os.DevNull)
+				}
+				got := dht.Run(t, "", []string{c.variable + "=" + secret}, strings.Fields(c.line)...)
+				if !strings.Contains(got.Stderr, "instead of a path") || strings.Contains(got.Stderr, "HIDDEN") {
+					t.Errorf("got %+v, want an error with the cause, but without %q", got, secret)
+				}
+			})
+		}
+	}
 }
 
 func TestServeRefusesMistypedVariableForDataOrTokens(t *testing.T) {
@@ -40,6 +73,8 @@ func TestUnknownVariablesGetWarning(t *testing.T) {
 	for _, c := range []struct{ command, environment, want string }{
 		{"serve", "DHT_DATADIR=hidden DHT_DATA_DIR=d", "DHT_DATADIR is unknown, and has no effect: do you mean DHT_DATA_DIR?"},
 		{"serve", "DHT_SECERT=hidden", "DHT_SECRET?"},
+		{"serve", "DHT_TOKEN_RO=hidden", "DHT_TOKEN_RO is unknown, and has no effect\n"},
+		{"serve", "DHT_TOKEN2=hidden", "DHT_TOKEN2 is unknown, and has no effect\n"},
 		{"serve", "DHT_WALLPAPER=hidden", "DHT_WALLPAPER is unknown, and has no effect\n"},
 		{"serve", "DHT_DATADIR= DHTX=1 DHT_ADDR=a:1 DHT_TOKEN=t DHT_CA=f DHT_LOG_FORMAT=text DHT_LOCK_TOKEN=7", ""},
 		{"serve", "DHT_SERVICE_HOST=10.96.0.1 DHT_SERVICE_PORT=9876 DHT_SERVICE_PORT_HTTP=9876 DHT_PORT=tcp://10.96.0.1:9876 " +

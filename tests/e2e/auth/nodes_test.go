@@ -58,22 +58,25 @@ func TestAllowingPlaintextClientsDoesNotAdmitNodesWithoutSecret(t *testing.T) {
 	n.AwaitLog("--plain-nodes")
 	expectStatus(t, "a client without TLS", n.Client, "/db/k", 200)
 
-	for _, args := range [][]string{append(append(secured, secret...), "--plain-nodes"), append(secret, "--plain")} {
-		first := harness.Start(t, "peer1", args...)
-		harness.CheckPeers(t, first, harness.Start(t, "peer2", "--join", first.Address()))
+	first := harness.Start(t, "peer1", append(append(secured, secret...), "--plain-nodes")...)
+	harness.CheckPeers(t, first, harness.Start(t, "peer2", "--join", first.Address()))
+}
+
+func TestNodeWithoutCredentialsCannotJoinNodeWithTokens(t *testing.T) {
+	t.Parallel()
+	tokens := harness.NewTokenFile(t)
+	for want, args := range map[string][]string{"--secret-file": nil, "wrong cluster secret": {"--secret", harness.Secret, "--plain"}} {
+		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: append(args, "--tokens", tokens.Path)})
+		expectJoinRejected(t, "a node without credentials", n, nil, want)
 	}
 }
 
 // Some settings look safe but admit everybody. The node warns about them at startup.
 func TestInsecureSettingsLogWarnings(t *testing.T) {
 	t.Parallel()
-	n := harness.StartSpec(t, harness.Spec{
-		Name: "peer1", Advertise: "node.example:9876", Env: []string{"DHT_SECRET=", "DHT_TOKENS="},
-	})
-	for _, words := range [][]string{{"empty", "DHT_SECRET"}, {"empty", "DHT_TOKENS"}, {"an address on the network", "node.example", "openssl rand"}} {
-		for _, word := range words {
-			n.AwaitLog(word)
-		}
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Advertise: "node.example:9876"})
+	for _, word := range []string{"an address on the network", "node.example", "openssl rand"} {
+		n.AwaitLog(word)
 	}
 	tokens := harness.NewTokenFile(t)
 	n = harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{"--insecure", "--tokens", tokens.Path}})

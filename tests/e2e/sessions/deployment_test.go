@@ -115,7 +115,7 @@ func (d *deployment) startCluster(t *testing.T) {
 	tokens.Add(t, "shop", "read:sessions/", "write:sessions/", "read:limits/", "write:limits/", "read:cache/", "write:cache/")
 
 	d.nodes = harness.ClusterOf(t, 3, harness.Spec{Durable: true, Token: tokens.ByName["admin"], Args: []string{
-		"--partitions", "16", "--access-log", "all", "--tokens", tokens.Path,
+		"--partitions", "16", "--access-log", "all", "--secret", harness.Secret, "--tokens", tokens.Path,
 		"--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"),
 	}})
 	harness.AwaitAllVoters(t, d.nodes)
