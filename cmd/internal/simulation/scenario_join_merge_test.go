@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -374,10 +375,24 @@ func TestStatusCountsValuesThatAMergeReplaced(t *testing.T) {
 
 		c.standAlone("a")
 		c.putAll("a", c.keys("a")[:2], "second")
+		own := numbered("own", 1000)
+		c.putAll("a", own, "second")
 		c.stop("a")
+		c.net.slow(20 * time.Millisecond)
 		m.open("a", withJoin("b:1"))
+
+		// A plain write during the import is no conflict. It is the later write, so the import drops a's value.
+		c.eventually(time.Minute, "importing", func() error {
+			if c.node("a").Merger() == nil {
+				return errors.New("a has not joined")
+			}
+			return nil
+		})
+		isImportedLast := func(key string) bool { return int(partition.Of([]byte(key), c.partitions)) == c.partitions-1 }
+		c.put("b", own[slices.IndexFunc(own, isImportedLast)], "third")
+		c.net.slow(0)
 		c.awaitOneCluster("a", "b", "c")
 		time.Sleep(time.Second) // until a's join has returned
-		expectWords(t, strings.Join(c.status("b").Notes, "\n"), "a merged", "replaced 2 of", "dropped 0 of")
+		expectWords(t, strings.Join(c.status("b").Notes, "\n"), "a merged", "replaced 2 of", "dropped 1 of")
 	})
 }
