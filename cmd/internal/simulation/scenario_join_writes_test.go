@@ -1,0 +1,143 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
+	"pipelinedht/tests/harness"
+	"pipelinedht/tests/soak"
+)
+
+// These tests add 1 to a key in the cluster while a node joins that has 100 in that key. Either the join fails and each side
+// keeps its value, or the add finds the imported value.
+
+// prepareJoinerWithBalance forms the cluster a, b, c, and starts the node "joiner". It returns the key that has the balance,
+// which the comparison reaches first.
+func (c *cluster) prepareJoinerWithBalance(dir string) (key string) {
+	startMachines(c, dir, "a", "b", "c", "joiner").formCluster(abc...)
+	c.put("a", "other", "v")
+	key = c.keyOfEach()[0]
+	c.put("joiner", key, storedNumber(100))
+	c.putAll("joiner", numbered("own", 1000), "v")
+	time.Sleep(time.Second) // equal versions would count as the same write
+	return key
+}
+
+// storedNumber returns a number as it is stored, with the zero byte that says that it has no media type.
+func storedNumber(n int) string { return fmt.Sprint(n, "\x00") }
+
+func increment(n *Node, key string) error {
+	_, _, err := n.Table().Write(context.Background(), addOne(key))
+	return err
+}
+
+// expectNoLostBalance checks the result of a join and a concurrent add. It reports whether the node has joined.
+func (c *cluster) expectNoLostBalance(key string, joinErr, addErr error) (hasJoined bool) {
+	c.t.Helper()
+	switch {
+	case joinErr != nil:
+		errIs(c.t, joinErr, admin.ErrConflict)
+		harness.Must(c.t, addErr)
+		c.awaitOneMap(abc)
+		c.expect(key, storedNumber(1), "a")
+		c.expect("own1", "-", "a")
+		c.expect(key, storedNumber(100), "joiner")
+	case errors.Is(addErr, partition.ErrUnavailable):
+		c.expect(key, storedNumber(100), "a")
+	default:
+		harness.Must(c.t, addErr)
+		c.expect(key, storedNumber(101), "a")
+	}
+	return joinErr == nil
+}
+
+func TestAddAtAnyMomentOfAJoinLosesNoValue(t *testing.T) {
+	t.Parallel()
+	seed := soak.Seed(t)
+	random := rand.New(rand.NewPCG(seed, 0))
+	const span = 3 * time.Second // covers both comparisons
+	steps := soak.Size(4, 30)
+
+	var outcomes []bool
+	for i := range steps {
+		delay := (time.Duration(i)*span + time.Duration(random.Int64N(int64(span)))) / time.Duration(steps)
+		dir := memoryDir(t)
+		runSim(t, func(c *cluster) {
+			key := c.prepareJoinerWithBalance(dir)
+			c.net.slow(20 * time.Millisecond)
+			var joinErr error
+			var joining sync.WaitGroup
+			joining.Go(func() { _, joinErr = c.tryJoin("joiner", "a") })
+			time.Sleep(delay)
+			addErr := increment(c.node("b"), key)
+			joining.Wait()
+			outcomes = append(outcomes, c.expectNoLostBalance(key, joinErr, addErr))
+		})
+	}
+	if !slices.Contains(outcomes, true) || !slices.Contains(outcomes, false) {
+		t.Errorf("the node has joined: %v, want both outcomes", outcomes)
+	}
+}
+
+// The add has found the key missing before the join, and is stored only seconds after the admission.
+func TestJoinWaitsForAddThatBeganBeforeAdmission(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		var isNextReadSlow atomic.Bool
+		c.options = append(c.options, func(cfg *Config) {
+			cfg.AfterRead = func() {
+				if isNextReadSlow.Swap(false) {
+					time.Sleep(3 * time.Second)
+				}
+			}
+		})
+		key := c.prepareJoinerWithBalance(dir)
+		ring := c.node("a").Ring()
+		primary, _ := ring.Peer(ring.Rows[0].Primary)
+
+		var addErr error
+		var adding sync.WaitGroup
+		isNextReadSlow.Store(true)
+		adding.Go(func() { addErr = increment(c.node(primary.Name), key) })
+		time.Sleep(time.Millisecond)
+		_, joinErr := c.tryJoin("joiner", "a")
+		adding.Wait()
+		if c.expectNoLostBalance(key, joinErr, addErr) {
+			t.Error("the node has joined while a write from before its admission was running")
+		}
+	})
+}
+
+func TestJoinerThatBacksOutOfSingleNodeLeavesItServing(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		startMachines(c, dir, "a", "b")
+		key := c.keyOfEach()[0]
+		c.put("a", "other", "v")
+		c.put("b", key, storedNumber(100))
+		c.putAll("b", numbered("own", 3000), "v")
+
+		c.net.slow(50 * time.Millisecond)
+		var joining sync.WaitGroup
+		joining.Go(func() { c.expectConflict("b", "a", key) })
+		time.Sleep(2 * time.Second)
+		harness.Must(t, increment(c.node("a"), key))
+		joining.Wait()
+
+		c.awaitOneMap([]string{"a"})
+		c.put("a", "after", "v")
+		c.expect(key, storedNumber(100), "b")
+		c.del("a", key)
+		c.join("b", "a")
+		c.expect(key, storedNumber(100), "a")
+	})
+}
