@@ -3,6 +3,7 @@ package chaos
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -39,7 +40,7 @@ var membershipFaults = []fault{
 			s.admit(m)
 		}
 		for _, m := range leavers {
-			s.must(s.stop(m))
+			s.stopLeaver(m)
 		}
 	}},
 	{"leave while another is dead", hasFiveNodes, func(s *faultState) {
@@ -73,9 +74,9 @@ var membershipFaults = []fault{
 	}),
 }
 
-// restartLeaver makes a member leave, and restarts it a few times while the cluster keeps running. Without --join the
-// node must stay unready until it has rejoined. Otherwise a load balancer that trusts /readyz would send clients to
-// a standalone node.
+// restartLeaver makes a member leave, and restarts it a few times while the cluster keeps running. Until it has rejoined,
+// the node must refuse the clients that still reach it, and stay unready. Otherwise a load balancer that trusts /readyz
+// would send clients to a standalone node.
 func (s *faultState) restartLeaver() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)
@@ -96,10 +97,8 @@ func (s *faultState) restartLeaver() {
 	}
 
 	s.sleep(0, 2*time.Second)
-	s.seedKeys(leaver)
-	s.must(s.requestJoin(leaver))
 	stop()
-	s.admit(leaver)
+	s.rejoin(leaver)
 }
 
 // readIfOpen checks that a node that has left does not serve clients as a standalone store. If clients may currently
@@ -162,14 +161,35 @@ func killDuringLeave(name string, victim func(s *faultState, leaver *member) *me
 		leaver := s.randomMember()
 		s.withdraw(leaver)
 		dead := victim(s, leaver)
-		client := leaver.Client
-		s.killDuring(client.Leave, dead)
+		result := leaver.startLeave()
+		s.mostlySkipShedding(leaver, result)
+		s.killDuring(func() error { return <-result }, dead)
 		if dead == leaver && !s.durable {
 			s.must(s.join(leaver)) // the leaver came back empty, and restart has already rejoined it
 			return
 		}
 		s.leaveAndRejoin(leaver)
 	}}
+}
+
+// mostlySkipShedding waits for the removal in three of four cases. A leaver first sheds its clients for some seconds, so a
+// fault that comes at once would never hit the later steps.
+func (s *faultState) mostlySkipShedding(leaver *member, result <-chan error) {
+	if s.rng.IntN(4) > 0 {
+		s.awaitRemoval(leaver, result)
+	}
+}
+
+// awaitRemoval waits until the cluster has accepted a leave, or the request has a result.
+func (s *faultState) awaitRemoval(leaver *member, result <-chan error) {
+	s.must(harness.PollEvery(10*time.Millisecond, changeTimeout, func() error {
+		ring, err := leaver.Ring()
+		isLeaving := err == nil && slices.ContainsFunc(ring.Peers, func(p harness.RingPeer) bool { return p.State == "leaving" })
+		if isLeaving || len(result) > 0 {
+			return nil
+		}
+		return fmt.Errorf("%s has not begun to leave: %v", leaver.Name, err)
+	}))
 }
 
 // killDuring starts a request, kills the victim shortly afterwards and restarts it. The request may succeed or fail.
@@ -184,12 +204,21 @@ func (s *faultState) killDuring(request func() error, victim *member) {
 	s.must(err)
 }
 
-// leaveAndRejoin makes a member leave, unless it has left already. It then writes some keys to the standalone node and
-// rejoins it. Call withdraw first, to stop the member's clients.
+// leaveAndRejoin makes a member leave, unless it has left already, and rejoins it. Call withdraw first.
 func (s *faultState) leaveAndRejoin(leaver *member) {
 	s.must(s.leave(leaver))
 	s.sleep(0, time.Second)
-	s.seedKeys(leaver)
+	s.rejoin(leaver)
+}
+
+// rejoin makes a node that has left a member again. Half of the time, the node is first closed to clients, used alone,
+// and given some keys.
+func (s *faultState) rejoin(leaver *member) {
+	if s.rng.IntN(2) == 0 {
+		leaver.setAllowed(false)
+		s.must(harness.PollEvery(retryInterval, changeTimeout, leaver.LeaveAlone))
+		s.seedKeys(leaver)
+	}
 	s.must(s.join(leaver))
 }
 
@@ -197,6 +226,13 @@ func (s *faultState) leaveAndRejoin(leaver *member) {
 func (s *faultState) decommission(leaver *member) {
 	s.withdraw(leaver)
 	s.must(s.leave(leaver))
+	s.stopLeaver(leaver)
+}
+
+// stopLeaver lets clients reach a node that has left for a moment longer, and then stops its process.
+func (s *faultState) stopLeaver(leaver *member) {
+	s.sleep(0, time.Second)
+	leaver.setAllowed(false)
 	s.must(s.stop(leaver))
 }
 

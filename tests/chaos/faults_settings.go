@@ -97,6 +97,7 @@ func (s *faultState) cancelLeave() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)
 	result := leaver.startLeave()
+	s.mostlySkipShedding(leaver, result)
 
 	s.sleep(0, 300*time.Millisecond)
 	cancelErr := leaver.CancelLeave()

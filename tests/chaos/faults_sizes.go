@@ -84,6 +84,7 @@ func (s *faultState) leaveFullCluster() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)
 	result := leaver.startLeave()
+	s.awaitRemoval(leaver, result)
 	s.awaitRepairWithinCapacity(leaver)
 	if len(result) == 0 {
 		s.log("the leave waits, and is cancelled: %v", leaver.CancelLeave())
