@@ -13,7 +13,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/txn"
 	"pipelinedht/tests/harness"
 )
