@@ -1,6 +1,8 @@
 package data
 
 import (
+	"bytes"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -12,6 +14,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/klauspost/compress/zstd"
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
@@ -85,6 +89,7 @@ func proxyWithLoss(t *testing.T, n *clitest.Node, isLate bool) *clitest.Node {
 		}
 		resp.Body = io.NopCloser(strings.NewReader(ring))
 		resp.Header.Del("Content-Length")
+		resp.Header.Del("DHT-Length")
 		return err
 	}
 	server.Start()
@@ -115,6 +120,55 @@ func TestBackupDoesNotReplaceFileFromBeforeLossOfData(t *testing.T) {
 	}
 	expectMessages(t, afterLoss.Run(t, "", append(args, "--yes")...), cli.ExitOK)
 	expectMessages(t, afterLoss.Run(t, "", args...), cli.ExitOK)
+}
+
+func TestBackupKeepsFileOfEarlierReleaseInsteadOfRefusingAfterLoss(t *testing.T) {
+	t.Parallel()
+	n := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "4")
+	file := filepath.Join(t.TempDir(), "monday")
+	args := []string{"backup", "--consistent=false", file}
+	expectMessages(t, n.Run(t, "", args...), cli.ExitOK)
+	header, err := readBackupHeader(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	encoder, _ := zstd.NewWriter(nil)
+	earlier := encoder.EncodeAll(fmt.Appendf(nil, `{"event":"backup","format":1,"cluster":%q,"partitions":4,"time":"2026-12-23T16:40:00Z"}`+"\n",
+		header.Cluster), nil)
+	if err := os.WriteFile(file, earlier, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	afterLoss := proxyWithLoss(t, n, false)
+	expectMessages(t, afterLoss.Run(t, "", args...), cli.ExitOK, "kept as", "monday.kept")
+	if got := afterLoss.Run(t, "", args...); got.Status != cli.ExitOK || got.Stderr != "" {
+		t.Errorf("the next backup: got %+v, want a silent success", got)
+	}
+	if kept, err := os.ReadFile(file + ".kept"); !bytes.Equal(kept, earlier) {
+		t.Errorf("got %q, %v, want the earlier backup", kept, err)
+	}
+}
+
+func TestBackupNamesWayOutIfProxyBlocksItsPath(t *testing.T) {
+	t.Parallel()
+	n := dht.StartNode(t, nil, "--name", "peer1", "--partitions", "4")
+	runAll(t, n, "put k v")
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address})
+
+	for _, status := range []int{http.StatusForbidden, http.StatusNotFound, http.StatusMethodNotAllowed} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method != http.MethodGet {
+				http.Error(w, "blocked", status)
+				return
+			}
+			proxy.ServeHTTP(w, r)
+		}))
+		defer server.Close()
+
+		file := filepath.Join(t.TempDir(), "nightly")
+		expectMessages(t, dht.At(server.URL).Run(t, "", "backup", file), cli.ExitError, "/dht/backup", "--consistent=false")
+		expectMessages(t, dht.At(server.URL).Run(t, "", "backup", file, "--consistent=false"), cli.ExitOK, "1 key")
+	}
 }
 
 func TestBackupCreatesNoFolderNamedTilde(t *testing.T) {

@@ -31,7 +31,7 @@ func (e *export) fromFile(ctx context.Context) error {
 		return err
 	}
 	defer file.close()
-	if !e.at.IsZero() {
+	if e.at.isGiven() {
 		return fmt.Errorf("%w: --at is for a repository, and %s is a single file: dht restore --check shows its time", cli.ErrUsage, e.source)
 	}
 

@@ -10,11 +10,14 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// timeOrAgeFlag is the value of --at: an RFC 3339 time, or an age such as 10m. It is zero if the flag is absent.
+// timeOrAgeFlag is the value of --at: an RFC 3339 time, an age such as 10m, or "latest". The time is zero for "latest",
+// and if the flag is absent.
 type timeOrAgeFlag struct {
 	time.Time
 	text string
 }
+
+func (m *timeOrAgeFlag) isGiven() bool { return m.text != "" }
 
 // String implements pflag.Value.
 func (m *timeOrAgeFlag) String() string { return m.text }
@@ -24,7 +27,10 @@ func (m *timeOrAgeFlag) Type() string { return "time" }
 
 // Set implements pflag.Value.
 func (m *timeOrAgeFlag) Set(text string) (err error) {
-	m.text = text
+	*m = timeOrAgeFlag{text: text}
+	if text == "latest" {
+		return nil
+	}
 	m.Time, err = parseTimeOrAge(text, time.Now())
 	return err
 }
@@ -54,5 +60,5 @@ func parseTimeOrAge(text string, now time.Time) (time.Time, error) {
 		}
 	}
 
-	return time.Time{}, errors.New("give a time such as 2026-12-26T14:05:00Z, or an age such as 10m, 2h or 7d")
+	return time.Time{}, errors.New("give a time such as 2026-12-26T14:05:00Z, an age such as 10m, 2h or 7d, or the word latest")
 }

@@ -39,6 +39,9 @@ func nodeWithUnreadableKey(t *testing.T, problem string) *clitest.Node {
 		if r.URL.Path == "/dht/ring" {
 			fmt.Fprint(w, `{"settings":{"partitions":1}}`)
 		}
+		if r.URL.Path == "/dht/clock" {
+			fmt.Fprint(w, `{"microseconds":1}`)
+		}
 
 		body, _ := io.ReadAll(r.Body)
 		for line := range bytes.Lines(body) {

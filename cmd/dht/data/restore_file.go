@@ -17,7 +17,7 @@ func (r *restore) runOnFile() error {
 		return err
 	}
 	defer file.close()
-	if r.list || !r.at.IsZero() {
+	if r.list || r.at.isGiven() {
 		return fmt.Errorf("%w: --list and --at are for a repository, and %s is a single file: --check shows its time", cli.ErrUsage, r.source)
 	}
 

@@ -32,7 +32,7 @@ func holdFirstCopies(t *testing.T, n *clitest.Node) (proxy *clitest.Node, delive
 	}
 }
 
-// The proxy hides the cluster's level, so the batches have no deadline.
+// The proxy hides the cluster's clock, so the batches have no deadline.
 func TestDelayedRestoreRequestDoesNotUndoLaterWrite(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
@@ -93,6 +93,8 @@ func TestRestoreReportsEachNewReasonForRetrying(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/ring" {
 			fmt.Fprint(w, `{"settings":{"partitions":1}}`)
+		} else if r.URL.Path == "/dht/clock" { // as behind a proxy that blocks it
+			http.NotFound(w, r)
 		} else if r.Method == http.MethodPost {
 			fmt.Fprintln(w, results[batches.Add(1)-1])
 		}

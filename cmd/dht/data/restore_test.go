@@ -155,6 +155,10 @@ func interceptBatches(t *testing.T, n *clitest.Node, before func(body []byte)) *
 			fmt.Fprint(w, `{"settings":{"partitions":1}}`)
 			return
 		}
+		if r.URL.Path == "/dht/clock" { // so that batches have no deadline
+			http.NotFound(w, r)
+			return
+		}
 		if r.Method == http.MethodPost {
 			body, _ := io.ReadAll(r.Body)
 			before(body)

@@ -34,7 +34,7 @@ type backupSource struct {
 }
 
 func (s *backupSource) addAtFlag(f cli.FlagGroup) {
-	f.Var(&s.at, "at", "use the last restore point at or before `TIME`, such as 2026-12-26T14:05:00Z, or 10m for ten minutes ago")
+	f.Var(&s.at, "at", "use the last restore point at or before `TIME`: 2026-12-26T14:05:00Z, 10m for ten minutes ago, or latest")
 }
 
 // openFile opens the backup so that it can be read twice. A pipe is spooled to a temporary file.
@@ -109,10 +109,10 @@ func (s *backupSource) selectPoint(ctx context.Context, store objstore.Store) (r
 		return repository.Point{}, err
 	}
 
-	if s.at.IsZero() {
-		err = checkNoLoss(points)
-	} else {
+	if s.at.isGiven() {
 		err = s.checkNotInFuture(point)
+	} else {
+		err = checkNoLoss(points)
 	}
 	if err != nil {
 		return repository.Point{}, err
@@ -145,9 +145,8 @@ func checkNoLoss(points []repository.Point) error {
 		}
 		if before, ok := repository.BeforeLoss(points, i); ok {
 			return fmt.Errorf("%s between the restore points of %s and %s, so the latest point may lack keys. "+
-				"Choose a point: --at %[2]s has the lost keys, and --at %[4]s is the latest", after.Loss.Clause(),
-				before.Time.Format(repository.TimeFormat), after.Time.Format(repository.TimeFormat),
-				points[len(points)-1].Time.Format(repository.TimeFormat))
+				"Choose a point: --at %[2]s has the lost keys, and --at latest is right once they have been restored", after.Loss.Clause(),
+				before.Time.Format(repository.TimeFormat), after.Time.Format(repository.TimeFormat))
 		}
 	}
 	return nil

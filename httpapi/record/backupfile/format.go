@@ -13,8 +13,8 @@
 //
 // A backup of a key prefix has it in "prefix64" on the first line. Releases that do not know this field still
 // restore such a file correctly, because they never delete a key. A consistent backup has "consistent":true
-// there, and that of a node that has left its cluster "left":true. If an operator has ever given up data of the cluster,
-// "lost_at" is the ring version at which that last happened.
+// there, and that of a node that has left its cluster "left":true. "lost_at" is the ring version at which an operator
+// last gave up data of the cluster, or 0. Releases before 0.32.0 may leave it out.
 //
 // The field "end" of a snapshot marker is a terminator, one space, which the node appends to the snapshot's last
 // line. (The event "end" is the file's trailer.) So the file itself proves that each partition is complete, even if
@@ -62,7 +62,7 @@ type Marker struct {
 	Prefix     []byte     `json:"prefix64,omitempty"`
 	Consistent bool       `json:"consistent,omitempty"`
 	Left       bool       `json:"left,omitempty"`
-	LostAt     uint64     `json:"lost_at,omitempty"`
+	LostAt     *uint64    `json:"lost_at,omitempty"`
 	Keys       *int       `json:"keys,omitempty"`
 	SHA256     string     `json:"sha256,omitempty"`
 	Time       *time.Time `json:"time,omitempty"`
