@@ -77,12 +77,15 @@ func (f *faults) awaitAllReplicas(restarted string) {
 	})
 }
 
-// takeImage copies the disk of a stopped node. restore rolls the disk back to that image, and also requires the node to
-// be down.
+// takeImage copies the durable contents of a node's disk. If the node is running, call synctest.Wait first. restore rolls
+// the disk back to that image, and requires the node to be down.
 func (m *machines) takeImage(name string) (restore func()) {
 	dir := filepath.Join(m.dir, name)
 	image := dir + ".image"
 	harness.Must(m.c.t, os.CopyFS(image, os.DirFS(dir)))
+	for wal := range m.disk(name).wals.Range {
+		harness.Must(m.c.t, wal.(*walFile).File.Sync()) // the underlying file has only the bytes whose fsync has completed
+	}
 	files := m.disk(name).files.CrashClone(vfs.CrashCloneCfg{})
 
 	return func() {

@@ -164,17 +164,21 @@ func (ws *watchers) delete(key string, r *rand.Rand) {
 // timestampAfter returns a timestamp later than all changes to key so far, by writing another key in the same partition. It
 // returns endOfTime if that write fails.
 func (ws *watchers) timestampAfter(key string, r *rand.Rand) partition.Timestamp {
-	partitions := ws.bursts.load.c.partitions
-	neighbor := "unseen/"
-	for i := 0; partition.Of([]byte(neighbor), partitions) != partition.Of([]byte(key), partitions); i++ {
-		neighbor = fmt.Sprint("unseen/", i)
-	}
-
+	neighbor := neighborOf(key, ws.bursts.load.c.partitions)
 	stamp, ok := ws.send(r, partition.Op{Kind: partition.OpPut, Key: []byte(neighbor), Value: []byte(contentOf(""))})
 	if !ok {
 		return endOfTime
 	}
 	return stamp
+}
+
+// neighborOf returns a key that nobody watches, in the same partition as key.
+func neighborOf(key string, partitions int) string {
+	neighbor := "unseen/"
+	for i := 0; partition.Of([]byte(neighbor), partitions) != partition.Of([]byte(key), partitions); i++ {
+		neighbor = fmt.Sprint("unseen/", i)
+	}
+	return neighbor
 }
 
 func (ws *watchers) send(r *rand.Rand, op partition.Op) (_ partition.Timestamp, isAcknowledged bool) {
