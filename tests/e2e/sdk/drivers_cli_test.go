@@ -24,13 +24,14 @@ type cliRequest struct {
 	Table target
 }
 
-// cliCommands maps the calls in outageRules to dht commands. They all use the key "k".
+// cliCommands maps calls to dht commands. Those of outageRules all use the key "k".
 var cliCommands = map[string][]string{
 	"get":    {"get", "k"},
 	"put":    {"put", "k", "v"},
 	"add":    {"add", "k", "1"},
 	"keys":   {"keys"},
 	"follow": {"watch", "k"},
+	"track":  {"watch", "--prefix", followedPrefix},
 	"lock":   {"lock", "k", "--ttl", "1h", "--", "echo", "7"},
 }
 
@@ -71,6 +72,9 @@ func (r *cliRequest) run(ctx context.Context, env []string, printed func(line st
 	cmd.Stderr = &stderr
 
 	out, err := cmd.StdoutPipe()
+	if r.Call == "track" { // the watch's status must keep its place among the changes
+		cmd.Stderr = cmd.Stdout
+	}
 	if err == nil {
 		err = cmd.Start()
 	}

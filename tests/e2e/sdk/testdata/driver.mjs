@@ -33,6 +33,18 @@ async function writeUntil(signal, table, key) {
 	return adds
 }
 
+/** Yields the states or the events of a prefix. Its callbacks report the watch's status. */
+async function* track(table, prefix, events, report) {
+	const status = { onWait: error => report({ kind: "wait", value: error.message }), onCurrent: () => report({ kind: "current" }) }
+	if (events) {
+		for await (const { kind, key, record, partition } of table.watch(prefix, status)) yield { kind, key, value: record?.text, partition }
+	} else {
+		for await (const records of table.follow(prefix, status)) {
+			yield { kind: "state", state: Object.fromEntries([...records].map(([key, record]) => [key, record.text])) }
+		}
+	}
+}
+
 async function* run(table, id, call, args, tell) {
 	const { key, value, by, ttl, prefix, seen, operations, ...options } = args
 	const { signal } = waits[id] = new AbortController()
@@ -72,7 +84,8 @@ async function* run(table, id, call, args, tell) {
 		}
 	} else if (call === "watch") {
 		for await (const event of table.watch(prefix, options)) yield `${event.kind}:${event.key}${event.id}:${event.record?.text ?? ""}`
-	} else if (call === "lock") {
+	} else if (call === "track") yield* track(table, prefix, options.events, value => tell({ id, value }))
+	else if (call === "lock") {
 		await table.lock(key, lock => new Promise(unlock => {
 			locks[id] = { lock, unlock }
 			tell({ id, value: lock.token })

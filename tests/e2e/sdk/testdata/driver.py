@@ -88,6 +88,20 @@ def shown(result):
     return type(result).__name__ if isinstance(result, Exception) else result
 
 
+def track(table, id, prefix, events):
+    """Yields the states or the events of a prefix. Its callbacks report the watch's status."""
+    status = {"on_wait": lambda error: tell(id=id, value={"kind": "wait", "value": str(error)}),
+              "on_current": lambda: tell(id=id, value={"kind": "current"})}
+    if not events:
+        for values in table.follow(prefix, **status):
+            yield {"kind": "state", "state": {key: value.decode() for key, value in values.items()}}
+        return
+
+    for event in table.watch(prefix, **status):
+        value = event.record and event.record.text
+        yield {"kind": event.kind, "key": event.key, "value": value, "partition": event.partition}
+
+
 def run(table, id, call, args):
     if call == "get":
         yield table.read(**args)
@@ -134,6 +148,8 @@ def run(table, id, call, args):
     elif call == "watch":
         for event in table.watch(**args):
             yield f"{event.kind}:{event.key}{event.id}:{event.record.text if event.record else ''}"
+    elif call == "track":
+        yield from track(table, id, **args)
     elif call == "lock":
         with table.lock(**args) as lock:
             locks[id] = lock, threading.Event()
