@@ -34,8 +34,8 @@ export class Record {
  * @typedef {object} PutOptions
  * @property {Duration} [ttl] The value is deleted after this time; with "keep", when the one before it would
  *     have been.
- * @property {number | string} [version] Write only if the key has this version or ETag; with "*", any version.
- *     undefined, as in record?.version, means no condition: use absent for a missing key.
+ * @property {number | string} [version] Write only if the key has this version or ETag; with "*", any version; with
+ *     "absent", no value. undefined means no condition, so after a get, give record?.version ?? "absent".
  * @property {boolean} [absent] Write only if the key has no value.
  * @property {Duration} [wait] How long to wait until the key is absent.
  * @property {string} [mediaType]
@@ -61,7 +61,7 @@ export class Record {
  * @property {string} key
  * @property {string | Uint8Array} [value]
  * @property {Duration} [ttl] It is rounded up to whole seconds.
- * @property {number | string} [version] The key must have this version. undefined, as in record?.version, means no condition.
+ * @property {number | string} [version] The key must have this version, as for put. undefined means no condition.
  * @property {boolean} [absent] The key must have no value.
  * @property {string} [mediaType]
  * @property {number | bigint} [by]

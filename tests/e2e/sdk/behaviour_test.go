@@ -56,6 +56,8 @@ var argumentRules = []behaviour{
 	{name: "no value has the version 0", languages: scriptLanguages, call: "delete", args: args{"version": 0}, result: anyConflict, stored: unchanged},
 	{name: "no value has a word as its version", languages: scriptLanguages, call: "delete", args: args{"version": "stale"}, result: anyConflict, stored: unchanged},
 	{name: "an empty ETag never holds", languages: scriptLanguages, call: "delete", args: args{"version": `""`}, result: anyConflict + "|" + anyRefusal, stored: unchanged},
+	{name: "a key with a value is not absent", languages: scriptLanguages, call: "put", args: args{"value": "v", "version": "absent"}, result: anyConflict, stored: unchanged},
+	{name: "a key with a value is not absent", languages: scriptLanguages, call: "delete", args: args{"version": "absent"}, result: anyConflict, stored: unchanged},
 	{name: "an ETag is a version", languages: scriptLanguages, call: "put", args: args{"value": "v", "version": `W/"7"`}, result: anyConflict, stored: unchanged},
 
 	{name: "seconds", call: "put", args: args{"value": "v", "ttl": 499.5}, result: anyVersion, stored: "v expires"},
