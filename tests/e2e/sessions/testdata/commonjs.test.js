@@ -11,7 +11,7 @@ test("the stores work", async () => {
 	await sessions.set("jest", { user: "anna" })
 
 	expect(await sessions.get("jest")).toEqual({ user: "anna" })
-	expect(await new LimitStore(table).increment("jest")).toMatchObject({ totalHits: 1 })
+	expect(await new LimitStore(table, { prefix: "limits/" }).increment("jest")).toMatchObject({ totalHits: 1 })
 	await expect(table.get("forbidden")).rejects.toBeInstanceOf(TableError)
 })
 

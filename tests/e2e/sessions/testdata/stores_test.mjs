@@ -221,7 +221,7 @@ test("the error for a wrong address names the setting", async () => {
 })
 
 test("hits are counted, refunded and reset, and a late refund leaves no key", async () => {
-	const limits = new LimitStore(table)
+	const limits = new LimitStore(table, { prefix: "limits/" })
 	limits.init({ windowMs: 3_600_000 })
 	await limits.increment(id)
 	await limits.increment(id)
@@ -263,6 +263,9 @@ test("wrong arguments are refused at once", () => {
 	assert.throws(() => new SessionStore({ client: table }), /must be a Table/)
 	assert.throws(() => new SessionStore(table, { ttl: 0 }), /ttl must be a number of seconds/)
 	assert.throws(() => new SessionStore(table, { touchAfter: -1 }), /touchAfter must be a number of seconds/)
+	for (const options of [undefined, {}, { prefix: undefined, timeout: 5 }]) {
+		assert.throws(() => new LimitStore(table, options), /needs a prefix that no other limiter has/)
+	}
 	assert.throws(() => new LimitStore(table, { prefix: 7 }), /prefix must be a string/)
 	assert.throws(() => new LimitStore(table, { ttl: 60 }), /no option ttl, only prefix, timeout/)
 })

@@ -27,4 +27,6 @@ export class Subclass extends SessionStore {
 }
 
 // @ts-expect-error: an address is no table
-rateLimit({ store: new LimitStore("host:9876") })
+rateLimit({ store: new LimitStore("host:9876", { prefix: "logins/" }) })
+// @ts-expect-error
+rateLimit({ store: new LimitStore(table) })
