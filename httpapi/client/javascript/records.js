@@ -13,7 +13,7 @@ export class Record {
 	 */
 	constructor(key, bytes, version, ttl, mediaType) {
 		this.key = key
-		this.bytes = bytes
+		this.bytes = /** @type {Uint8Array<ArrayBuffer>} */ (bytes) // No value that a Table returns is in shared memory.
 		this.version = version
 		this.ttl = ttl
 		this.mediaType = mediaType
@@ -23,11 +23,27 @@ export class Record {
 	get text() {
 		return new TextDecoder().decode(this.bytes)
 	}
+
+	/**
+	 * When the value was written, by the cluster's clock. A version is that time in microseconds. The Date is invalid if a proxy has
+	 * removed the version.
+	 */
+	get modified() {
+		return new Date(this.version / 1000 || NaN)
+	}
 }
 
 /**
- * Seconds, or a text with units, such as "500ms", "30s", "1h30m" or "7d".
- * @typedef {number | string} Duration
+ * Seconds, or a text with units, such as "500ms", "30s", "1h30m" or "7d", or a Temporal.Duration without years and months.
+ * @typedef {number | string | TemporalDuration} Duration
+ */
+
+/**
+ * The parts of Temporal.Duration that the client uses. Its own type would not compile in a program without the types of Temporal.
+ * @typedef {{
+ *     readonly years: number, readonly months: number, readonly weeks: number,
+ *     with(fields: {weeks: number}): TemporalDuration, total(unit: "seconds"): number,
+ * }} TemporalDuration
  */
 
 /**
@@ -82,7 +98,7 @@ export class Record {
 /**
  * The current holder of a lock.
  * @typedef {object} LockHolder
- * @property {Uint8Array} bytes the holder's value; empty if it gave none
+ * @property {Uint8Array<ArrayBuffer>} bytes the holder's value; empty if it gave none
  * @property {string} text the value as text
  * @property {number} token the holder's fencing token
  */
