@@ -71,6 +71,14 @@ export class Record {
  */
 
 /**
+ * @typedef {object} LockOptions
+ * @property {Duration} [ttl] If this program dies, the lock expires after this time. It is 30 s by default.
+ * @property {Duration} [wait] If it takes longer to get the lock, you get ConditionFailed. By default there is no limit.
+ * @property {string | Uint8Array} [value] What lockHolder returns meanwhile, such as a leader's address. Keep it well below 64 KiB.
+ * @property {AbortSignal} [signal] It ends only the wait for the lock.
+ */
+
+/**
  * An operation for Table.batch or Table.atomic, with the arguments of put, add, delete or get.
  * @typedef {object} Op
  * @property {"put" | "add" | "delete" | "get" | "check"} op A check only tests its condition, in a transaction.
