@@ -4,6 +4,8 @@ package sdk_test
 
 import (
 	"encoding/json"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,8 +14,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// correction describes a call whose result in the last release was wrong or unsafe. Only these calls may behave differently
-// in the current client.
+// correction describes a call whose result in the last release was wrong or unsafe, or that it refused without need. Only these
+// calls may behave differently in the current client.
 type correction struct {
 	call, today string // regular expressions
 	wrong       string // what the release did
@@ -22,20 +24,20 @@ type correction struct {
 // corrections lists the allowed differences for each test script.
 var corrections = map[string][]correction{
 	"calls.py": {
-		{`'delete', key, x`, `^refused: .* cannot compare a value`, "deleted any value"},
-		{`^table.update`, `for \d+ s$`, "dropped the TTL"},
-		{`(wait|timeout)=x.* with True$`, `^refused`, "took a flag for a wait of one second"},
+		{`\bnew, .*version=x.* with .*absent`, `^a version; .*'n' = b'v'`, `never matched "absent"`},
 	},
 	"calls.mjs": {
-		{`'delete', key, value: x`, `^refused: .* cannot compare a value`, "deleted any value"},
-		{`^table.update`, `for \d+ s$`, "dropped the TTL"},
-		{`(wait|timeout): x.* with (true|null|'')$`, `^refused`, "waited for a second or not at all, where no limit may be meant"},
-		{`^table.(get|count|batch)\(.*, x\) with| with signal$`, `^refused: .* is not an option`, "ignored the options"},
+		{`fresh, .*version: x.* with .*absent`, `^number a version; .*"n" = \[118\]`, `never matched "absent"`},
+		{`^table.get\(key, x\) with (0|null)$|\.map\(table\.get`, `^"a/k" = \[52,49\]`, "refused an index or null after the key"},
+		{`^table.count\(key, x\) with (0|null)$`, `^number 1;`, "refused an index or null after the prefix"},
+		{`^table.(put|delete|batch|atomic)\(.*, x\) with null$`, `^(number a version|boolean true|"a/k" = )`, "refused null as options"},
+		{`(ttl: x|renew\(key, x).* with Temporal`, `for 600 s`, "refused a Temporal.Duration as a TTL"},
+		{`(wait|timeout): x.* with Temporal`, `^(number a version|string for|undefined|"a/k" = )`, "refused a Temporal.Duration as a limit"},
 	},
 }
 
-// TestSDKResultsMatchReleasedClients makes the same calls with the last release's client and with today's. Unless the release
-// refused a call, its result and what it stores must be the same.
+// TestSDKResultsMatchReleasedClients makes the same calls with the last release's client and with today's. Unless both
+// refuse a call, its result and what it stores must be the same.
 func TestSDKResultsMatchReleasedClients(t *testing.T) {
 	t.Parallel()
 	released := releasedClients(t)
@@ -66,8 +68,8 @@ func TestSDKResultsMatchReleasedClients(t *testing.T) {
 			for call, then := range outcomes(released, "release") {
 				isRefused := strings.HasPrefix(then, "refused")
 				form, _, _ := strings.Cut(call, " with ")
-				works[form] = works[form] || !isRefused
-				if isRefused || then == today[call] {
+				works[form] = works[form] || !strings.HasPrefix(today[call], "refused")
+				if then == today[call] || (isRefused && strings.HasPrefix(today[call], "refused")) {
 					continue
 				}
 
@@ -86,7 +88,7 @@ func TestSDKResultsMatchReleasedClients(t *testing.T) {
 			}
 			for form, ok := range works {
 				if !ok {
-					t.Errorf("the release refuses %s with every argument, so nothing is compared", form)
+					t.Errorf("the client refuses %s with every argument, so nothing is compared", form)
 				}
 			}
 		})
@@ -101,6 +103,21 @@ func (c correction) explains(call, today string) bool {
 func releasedClients(t *testing.T) string {
 	t.Helper()
 	return linkClients(t, harness.SourceOfCommit(t, lastRelease(t)), "dht.js")
+}
+
+// clientsFor returns a folder with the drivers in the directory programs, and with the clients of a module. The Go driver is the
+// module's own, because a change of the Go API that the changelog lists can stop an older one from compiling.
+func clientsFor(t *testing.T, programs, module string) string {
+	t.Helper()
+	folder := linkClients(t, module, "dht.js")
+	for _, name := range []string{"driver.py", "driver.mjs"} {
+		text, err := os.ReadFile(filepath.Join(programs, name))
+		must(t, err)
+		must(t, os.WriteFile(filepath.Join(folder, name), text, 0o600))
+	}
+
+	must(t, buildWithClientOf(module, "tests/e2e/sdk/testdata/driver.go", folder))
+	return folder
 }
 
 func lastRelease(t *testing.T) (commit string) {

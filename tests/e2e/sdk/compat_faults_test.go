@@ -4,7 +4,6 @@ package sdk_test
 
 import (
 	"cmp"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -47,7 +46,7 @@ var faultedCalls = []faultedCall{
 	}},
 }
 
-// TestReleasedProgramsSurviveFaultsAfterUpgrade runs the last release's unchanged drivers with every combination of old and current client
+// TestReleasedProgramsSurviveFaultsAfterUpgrade runs the last release's drivers with every combination of old and current client
 // and node. A call that survives a fault with the old client and node must survive it in the other combinations too.
 func TestReleasedProgramsSurviveFaultsAfterUpgrade(t *testing.T) {
 	commit := lastRelease(t)
@@ -72,20 +71,6 @@ func TestReleasedProgramsSurviveFaultsAfterUpgrade(t *testing.T) {
 			setups[i].checkNoWorseThan(t, before)
 		}
 	}
-}
-
-// clientsFor returns a folder with the drivers in the directory programs, and with the clients of a module.
-func clientsFor(t *testing.T, programs, module string) string {
-	t.Helper()
-	folder := linkClients(t, module, "dht.js")
-	for _, name := range []string{"driver.go", "driver.py", "driver.mjs"} {
-		text, err := os.ReadFile(filepath.Join(programs, name))
-		must(t, err)
-		must(t, os.WriteFile(filepath.Join(folder, name), text, 0o600))
-	}
-
-	must(t, buildWithClientOf(module, filepath.Join(folder, "driver.go"), folder))
-	return folder
 }
 
 // setup is a program in one language, with one version of its client and one of the node.

@@ -105,6 +105,7 @@ func TestSDKChangesTokenOnlyIfNoAttemptTookEffect(t *testing.T) {
 		}{
 			{"add", add, []string{"401", "200 42"}, "42", "old new"},
 			{"add", add, []string{"504", "401", "200 42"}, "Unknown", "old old"},
+			{"add", add, []string{"HANG", "401", "200 42"}, "Unknown", "old old"}, // the first attempt is still in flight
 			{"batch", batch, []string{"200 " + written + rejected, "200 " + written}, "[5,5]", "old new"},
 		} {
 			path, env := newTokenFile(t, "old")
@@ -118,13 +119,43 @@ func TestSDKChangesTokenOnlyIfNoAttemptTookEffect(t *testing.T) {
 				nodes.serve("a", w, r)
 			}))
 
-			driverOf(t, d.language, env).expect(t, target{Nodes: []string{node.URL}}, c.call, c.args, c.want)
+			// A second attempt starts after a quarter of the timeout, when the client is due to read the file again.
+			driverOf(t, d.language, env).expect(t, target{Nodes: []string{node.URL}, Timeout: 22}, c.call, c.args, c.want)
 			var got []string
 			for len(tokens) > 0 {
 				got = append(got, <-tokens)
 			}
 			if strings.Join(got, " ") != c.tokens {
 				t.Errorf("%+v: got the tokens %q", c, got)
+			}
+		}
+	})
+}
+
+func TestSDKErrorsAboutTokenFileNameTheCauseAndNoSecret(t *testing.T) {
+	t.Parallel()
+	const secret = "s3cret"
+	large, _ := newTokenFile(t, strings.Repeat("t", 128<<10))
+	_, overriding := newTokenFile(t, secret)
+	pem := "-----BEGIN PRIVATE KEY-----\n" + secret
+
+	inEachLanguage(t, "python3 node_http", nil, func(t *testing.T, d *driver) {
+		node := newFakeCluster(t, "401").nodes[0]
+		for _, c := range []struct {
+			env  []string
+			want string
+		}{
+			{[]string{"DHT_TOKEN_FILE=" + secret}, "DHT_TOKEN_FILE names a file that cannot be read"},
+			{[]string{"DHT_TOKEN_FILE=" + large}, "more than 128 KiB"},
+			{overriding, "the token is from DHT_TOKEN_FILE, which overrides DHT_TOKEN"},
+			{[]string{"DHT_CERT=" + large, "DHT_KEY=" + pem}, "DHT_KEY"},
+		} {
+			dst := target{Nodes: []string{node}}
+			if c.want == "DHT_KEY" {
+				dst.Nodes[0] = "https://" + node
+			}
+			if _, end := driverOf(t, d.language, c.env).do(t, dst, "get", args{"key": "k"}); !strings.Contains(end, c.want) || strings.Contains(end, secret) {
+				t.Errorf("with %q: got %q, want %q and no secret", c.env, end, c.want)
 			}
 		}
 	})

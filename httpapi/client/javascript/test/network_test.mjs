@@ -156,3 +156,68 @@ test("fetch uses HTTP/1.1 and the program's dispatcher when a proxy offers HTTP/
 	assert.equal(await get(), "1.1")
 	assert.equal(dispatch.mock.callCount(), 1)
 })
+
+test("fetch leaves a dead HTTP/2 connection, but not a slow request, if a wrapper copies its options", { timeout: 120_000 }, async t => {
+	const trusted = tls.getCACertificates()
+	tls.setDefaultCACertificates([readFileSync(file("ca.crt"), "utf8")])
+	t.after(() => tls.setDefaultCACertificates(trusted))
+	const options = { cert: readFileSync(file("client.crt")), key: readFileSync(file("client.key")) }
+	let respondToSlow = () => {}
+	const proxy = http2.createSecureServer(options, (request, response) => {
+		if (request.url === "/slow") respondToSlow = () => response.end("slow")
+		else response.end(request.httpVersion)
+	})
+	t.after(() => proxy.close())
+	await once(proxy.listen(0, "127.0.0.1"), "listening")
+
+	/** Returns an address of the proxy, and a function after which the open connections to that address drop all bytes. */
+	async function openRoute() {
+		const sockets = []
+		const relay = net.createServer(inner => {
+			const outer = net.connect(proxy.address().port, "127.0.0.1")
+			sockets.push(inner.on("error", () => {}), outer.on("error", () => {}))
+			inner.pipe(outer).pipe(inner)
+		})
+		t.after(() => [relay.close(), sockets.forEach(socket => socket.destroy())])
+		await once(relay.listen(0, "127.0.0.1"), "listening")
+		return [`https://localhost:${relay.address().port}`, () => sockets.forEach(socket => socket.unpipe())]
+	}
+	const get = async (node, path) => {
+		const reply = await sendByFetch(node, { method: "GET", path, headers: { Prefer: "handling=lenient" }, mayResend: true }, {})
+		return Buffer.from(await reply.read()).toString()
+	}
+	const { fetch } = globalThis
+	t.mock.method(globalThis, "fetch", (url, init) => fetch(url, { ...init }))
+	const [[healthy], [dying, cut]] = [await openRoute(), await openRoute()]
+	assert.deepEqual([await get(healthy, "/"), await get(dying, "/")], ["2.0", "2.0"])
+
+	const slow = get(healthy, "/slow")
+	await sleep(0.5) // so that its connection is judged first
+	cut()
+	await assert.rejects(get(dying, "/"), error => error.cause.message === "the HTTP/2 connection is silent")
+
+	assert.equal(await get(dying, "/"), "2.0")
+	respondToSlow()
+	assert.equal(await slow, "slow")
+})
+
+test("fetch keeps a wrapper's own dispatcher", async t => {
+	const own = { dispatch: t.mock.fn(() => assert.fail("own")) }
+	const { fetch } = globalThis
+	t.mock.method(globalThis, "fetch", (url, init) => fetch(url, { dispatcher: own, ...init }))
+	const closed = net.createServer(socket => socket.destroy())
+	t.after(() => closed.close())
+	await once(closed.listen(0, "127.0.0.1"), "listening")
+
+	await assert.rejects(sendByFetch(`https://localhost:${closed.address().port}`, { method: "GET", path: "/", headers: {} }, {}))
+
+	assert.equal(own.dispatch.mock.callCount(), 1)
+})
+
+test("says what to do if the runtime cannot read DHT_TOKEN_FILE", t => {
+	const { getBuiltinModule } = process
+	Object.assign(process, { getBuiltinModule: undefined }).env.DHT_TOKEN_FILE = "token"
+	t.after(() => delete Object.assign(process, { getBuiltinModule }).env.DHT_TOKEN_FILE)
+
+	assert.throws(() => new Token(undefined), /cannot read files: unset it and set DHT_TOKEN/)
+})

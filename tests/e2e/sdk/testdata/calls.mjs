@@ -7,13 +7,15 @@ import { compileFunction } from "node:vm"
 
 const { Table, Record, ConditionFailed } = await import(process.argv[3])
 
-const times = ["500", "499.5", "'500'", "500n", "'500s'", "new Decimal(500)", "undefined", "null", "true", "false", "0", "-1", "''", "Infinity", "NaN"]
+const times = ["500", "499.5", "'500'", "500n", "'500s'", "new Decimal(500)", "undefined", "null", "true", "false", "0", "-1", "''", "Infinity", "NaN",
+	"Temporal.Duration.from('PT500S')"]
 const ttls = [...times, "'keep'", "'none'", "'1h30m'", "'.5d'", "'+500s'", "' 500 '", "['500']"]
 const noWaits = ["0", "false", "null", "-1"]
 const integers = ["2", "-2", "0", "2.5", "'2'", "' 2'", "2n", "new Decimal(2)", "Buffer.from('2')", "['2']", "1e18", "2 ** 53", "2 ** 60",
 	"undefined", "null", "true", "''", "Infinity"]
 const versions = ["version", "version + 1", "String(version)", "BigInt(version)", "new Decimal(version)", "`\"${version}\"`",
-	"undefined", "null", "0", "-1", "NaN", "''", "'*'", "'stale'"]
+	"undefined", "null", "0", "-1", "NaN", "''", "'*'", "'stale'", "'absent'"]
+const missing = ["'absent'", "'W/\"absent-gzip\"'", "'*'", "0"]
 const flags = ["true", "false", "1", "0", "null", "''", "'yes'"]
 const values = ["'é'", "''", "Buffer.from('v')", "Uint8Array.of(0, 255).subarray(1)", "new ArrayBuffer(1)", "'\\ud83d'", "undefined", "null", "7"]
 const mediaTypes = ["'text/csv'", "'text/csv\\n'", "['text/csv']", "{ toString: () => 'text/csv' }", "undefined", "null", "false", "''"]
@@ -35,12 +37,14 @@ const calls = {
 	"new Table(node, { retryAllWrites: x }).put(key, 'v')": ["true", "0"],
 	"table.get(x)": keys,
 	"table.get(key, x)": options,
+	"Promise.all(x.map(table.get, table))": ["[key]"],
 	"table.put(key, x).then(() => table.get(key)).then(record => JSON.parse(record.text))": ["'\\ufeff7'"],
 	"table.put(x, 'v')": keys,
 	"table.put(key, x)": values,
 	"table.put(key, 'v', x)": options,
 	"table.put(key, 'v', { ttl: x })": ttls,
 	"table.put(key, 'v', { version: x })": versions,
+	"table.put(fresh, 'v', { version: x })": missing,
 	"table.put(key, 'v', { absent: x })": flags,
 	"table.put(key, 'v', { mediaType: x })": mediaTypes,
 	"table.put(fresh, 'v', { absent: true, wait: x })": times.filter(time => !["'500s'", "NaN"].includes(time)),
@@ -64,10 +68,10 @@ const calls = {
 	"table.lock(fresh, () => table.lockHolder(fresh).then(holder => [...holder.bytes]), { value: x })": values,
 	"table.lockHolder(x).then(holder => holder?.token)": keys,
 	"all(table.keys(x))": keys,
-	"all(ranged().keys(key, { start: x }))": boundaries,
-	"all(ranged().keys(key, { before: x }))": boundaries,
-	"all(ranged().keys(key, { reverse: x }))": flags,
-	"all(ranged().records(key, { start: x }))": boundaries,
+	"all(table.keys(key, { start: x }))": boundaries,
+	"all(table.keys(key, { before: x }))": boundaries,
+	"all(table.keys(key, { reverse: x }))": flags,
+	"all(table.records(key, { start: x }))": boundaries,
 	"all(table.keys(key, { after: x }))": boundaries,
 	"all(table.keys(key.slice(0, -2), { delimiter: x }))": boundaries,
 	"all(table.keys(key, { limit: x }))": [...integers, "Number.MAX_VALUE"],
@@ -82,6 +86,7 @@ const calls = {
 	"table.batch([{ ...put, value: x }])": values,
 	"table.batch([{ ...put, ttl: x }])": ttls,
 	"table.batch([{ ...put, version: x }])": versions,
+	"table.batch([{ ...put, key: fresh, version: x }])": missing,
 	"table.batch([{ ...put, absent: x }])": flags,
 	"table.batch([{ ...put, mediaType: x }])": mediaTypes,
 	"table.batch([{ op: 'delete', key, value: x, ttl: x }])": ["undefined", "null", "0"],
@@ -133,12 +138,6 @@ function shown(result) {
 const table = new Table()
 const prefix = process.argv[2]
 
-/** Returns the table if its client has all the options for ranges, as from 0.27.0. Old clients may ignore unknown options. */
-function ranged() {
-	if (!table.lockHolder) throw new Error("this release lacks options for ranges")
-	return table
-}
-
 const cases = Object.entries(calls)
 	.flatMap(([call, args]) => args.map(argument => ({ call, argument })))
 	.map((one, number) => ({ ...one, folder: `${prefix}/${number}/`, result: "" }))
@@ -146,7 +145,7 @@ const written = await table.batch(cases.map(({ folder }) => ({ op: "put", key: f
 for (const [number, one] of cases.entries()) {
 	const [key, fresh] = [one.folder + "a/k", one.folder + "n"]
 	const names = {
-		Table, Decimal, table, ranged, all, first, key, fresh, node: process.env.DHT_ADDR, version: written[number],
+		Table, Decimal, table, all, first, key, fresh, node: process.env.DHT_ADDR, version: written[number],
 		put: { op: "put", key, value: "v" }, signal: new AbortController().signal, held: () => table.get(fresh).then(lifetime),
 	}
 	const call = compileFunction(`const x = ${one.argument}; return async () => ${one.call}`, Object.keys(names))(...Object.values(names))

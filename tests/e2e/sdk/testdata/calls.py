@@ -29,7 +29,8 @@ NO_WAITS = ["0", "0.0", "False", "-1", "Decimal(0)", "timedelta(0)"]
 INTEGERS = ["2", "-2", "0", "2.0", "2.5", "'2'", "'+2'", "' 2\\n'", "b'2'", "b'2\\n'", "bytearray(b'2')",
             "Decimal(2)", "Fraction(2)", "Number.MANY", "Index()", "2**62", "None", "True", "False", "''"]
 VERSIONS = ["version", "version + 1", "str(version)", "b'%d' % version", "f'\"{version}\"'", "float(version)",
-            "Decimal(version)", "None", "0", "-1", "False", "''", "'*'", "'stale'"]
+            "Decimal(version)", "None", "0", "-1", "False", "''", "'*'", "'stale'", "'absent'"]
+MISSING = ["'absent'", "'W/\"absent-gzip\"'", "'*'", "0"]
 FLAGS = ["True", "False", "1", "0", "None", "''", "'yes'"]
 VALUES = ["b'v'", "b''", "b'\\xff'", "'é'", "bytearray(b'v')", "memoryview(b'v')", "array('B', b'v')",
           "Word.TYPE", "None", "7", "[118]"]
@@ -53,6 +54,7 @@ CALLS = {
     "table.put(key, x)": VALUES,
     "table.put(key, b'v', ttl=x)": TTLS,
     "table.put(key, b'v', version=x)": VERSIONS,
+    "table.put(new, b'v', version=x)": MISSING,
     "table.put(key, b'v', absent=x)": FLAGS,
     "table.put(key, b'v', media_type=x)": MEDIA_TYPES,
     "table.put(key, b'v', idempotency_key=x)": ["None", "key", "Word.TYPE", "''", "UUID(int=0)"],
@@ -97,6 +99,7 @@ CALLS = {
     "table.batch([Op('put', key, b'v', ttl=x)])": TTLS,
     "table.batch([Op('delete', key, ttl=x)])": ["0", "False", "500"],
     "table.batch([Op('put', key, b'v', version=x)])": VERSIONS,
+    "table.batch([Op('put', new, b'v', version=x)])": MISSING,
     "table.batch([Op('put', key, b'v', absent=x)])": FLAGS,
     "table.batch([Op('put', key, b'v', media_type=x)])": MEDIA_TYPES,
     "table.batch([dht.Add(key, x)])": INTEGERS,

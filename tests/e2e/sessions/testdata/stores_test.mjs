@@ -259,6 +259,15 @@ test("limiters with different windows count apart", async () => {
 	assert.throws(() => search.init({ windowMs: 900_000 }), /a LimitStore each/)
 })
 
+test("options take a Temporal.Duration", async () => {
+	const store = new SessionStore(table, { prefix: "sessions/temporal/", ttl: Temporal.Duration.from({ hours: 2 }) })
+	await store.set("id", {})
+
+	const [{ key, ttl }] = await Array.fromAsync(table.records("sessions/temporal/"))
+	assert.equal(Math.round(ttl / 3600), 2)
+	await table.delete(key)
+})
+
 test("wrong arguments are refused at once", () => {
 	assert.throws(() => new SessionStore({ client: table }), /must be a Table/)
 	assert.throws(() => new SessionStore(table, { ttl: 0 }), /ttl must be a number of seconds/)
