@@ -67,7 +67,10 @@ async function* run(table, id, call, args, tell) {
 		yield await table.wait(key, record, { signal, ...options })
 	} else if (call === "keys" || call === "records") yield await all(table[call](prefix, options))
 	else if (call === "count") yield await table.count(prefix)
-	else if (call === "batch") yield (await table.batch(operations, { ...(ttl && { ttl }), ...options })).map(shown)
+	else if (call === "delete-prefix") {
+		const totals = []
+		yield [await table.deletePrefix(prefix, { progress: total => totals.push(total) }), totals.at(-1) ?? 0]
+	} else if (call === "batch") yield (await table.batch(operations, { ...(ttl && { ttl }), ...options })).map(shown)
 	else if (call === "failed-batch") {
 		const error = await table.batch(operations).catch(thrown => thrown)
 		yield error.results.map(shown)

@@ -130,6 +130,9 @@ def run(table, id, call, args):
     elif call in ("batch", "atomic"):
         operations = [operation(**one) for one in args.pop("operations")]
         yield [shown(one) for one in getattr(table, call)(operations, **args)]
+    elif call == "delete-prefix":
+        totals = [0]
+        yield [table.delete_prefix(progress=totals.append, **args), totals[-1]]
     elif call == "failed-batch":
         try:
             table.batch([operation(**one) for one in args["operations"]])

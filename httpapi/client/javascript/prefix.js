@@ -1,0 +1,62 @@
+// Deletes by prefix: short requests, each of which returns the cursor for the next.
+
+import { escapeKey } from "./arguments.js"
+import { TableError, Unknown } from "./errors.js"
+import { mayHaveTakenEffect } from "./request.js"
+
+/** @import { Nodes } from "./nodes.js" */
+
+/**
+ * Runs one call of Table.deletePrefix.
+ * @param {Nodes} nodes
+ * @param {string} prefix
+ * @param {{progress?: Function, signal?: AbortSignal}} options
+ */
+async function deleteByPrefix(nodes, prefix, { progress, signal }) {
+	let { cursor } = await deleteStep(nodes, prefix, "", signal).catch(error => { throw asNotBegun(error) })
+
+	const inOneCluster = nodes.forLock() // In another cluster, the cursor would skip keys.
+	let total = 0
+	while (cursor) {
+		const step = await deleteStep(inOneCluster, prefix, cursor, signal).catch(error => { throw asPartlyDeleted(error) })
+		cursor = step.cursor
+		total += step.deleted
+		if (step.deleted > 0) progress?.(total)
+	}
+	return total
+}
+
+/**
+ * @param {Nodes} nodes
+ * @param {string} prefix
+ * @param {string} cursor empty for the first request, which deletes nothing
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<{deleted: number, cursor?: string}>}
+ */
+async function deleteStep(nodes, prefix, cursor, signal) {
+	const path = `/db?prefix=${escapeKey(prefix)}&cursor=${encodeURIComponent(cursor)}`
+	const { json: step, node } = await nodes.send({ method: "DELETE", path, isPrefixDelete: true, signal })
+	// Other JSON must not pass for the last response.
+	if (Number.isInteger(step?.deleted) && (cursor || step.cursor)) return step
+	throw new TableError(`DELETE /db at ${node}: the response is from a proxy, not from a node`)
+}
+
+/** @param {TableError} error */
+const reasonOf = ({ message }) => message.replace(mayHaveTakenEffect, "")
+
+/** @param {unknown} error of the first request */
+function asNotBegun(error) {
+	if (!(error instanceof TableError) || error.cause) return error
+	if (error.status !== 405) return new TableError(reasonOf(error), error.status, error.code)
+	const needs = "a delete by prefix needs release 0.32.0 or later on every node, and any proxy must pass on DELETE /db"
+	return new TableError(needs, error.status, "unsupported")
+}
+
+/** @param {unknown} error of a later request */
+function asPartlyDeleted(error) {
+	if (!(error instanceof TableError)) return error
+	const message = `${reasonOf(error)}: some keys may have been deleted. To delete the rest, call deletePrefix again`
+	return Object.assign(new Unknown(message, error.status, error.code), error.cause ? { cause: error.cause } : {})
+}
+
+export { deleteByPrefix }
