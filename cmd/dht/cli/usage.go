@@ -38,6 +38,8 @@ func Operands(minArgs, maxArgs int) cobra.PositionalArgs {
 			return fmt.Errorf("%s is missing", strings.TrimSuffix(names[len(args)], "..."))
 		case maxArgs < 0, len(args) <= maxArgs:
 			return nil
+		case maxArgs == 0 && cmd.Flags().Changed("secret"): // as after --secret $(cat FILE), if the file has two lines
+			return errors.New("unexpected argument, which may be a part of the secret: put quotes around the value of --secret")
 		case maxArgs == 0:
 			return fmt.Errorf("unexpected argument %q: %s takes only flags", Truncate(args[0]), cmd.CommandPath())
 		case isRedisOption(args[maxArgs]):

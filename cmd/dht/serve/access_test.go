@@ -109,3 +109,11 @@ func TestServeAcceptsEmptyVariableBesideOtherCredentialOrInsecure(t *testing.T) 
 	dht.StartNode(t, empty, "--name", "peer1", "--secret-file", secret, "--tokens", tokens)
 	dht.StartNode(t, empty, "--name", "peer1", "--insecure")
 }
+
+// The shell splits an unquoted $(cat FILE) into words.
+func TestServeDoesNotPrintSecondSecretOfCommandLine(t *testing.T) {
+	const second = "0123456789abcdef0123456789abcdef"
+	if got := dht.Run(t, "", nil, "serve", "--secret", harness.Secret, second); got.Status != cli.ExitUsage || strings.Contains(got.Stderr, second) {
+		t.Errorf("got %+v, want a usage error without the secret", got)
+	}
+}
