@@ -2,9 +2,11 @@ package client
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -38,7 +40,13 @@ func openTokenFile() *tokenFile {
 	return f
 }
 
+// maxTokenFileBytes keeps a wrong path from being read into memory every few seconds. Nodes accept no longer header.
+const maxTokenFileBytes = 128 << 10
+
 func readToken(path string) (string, error) {
+	if info, err := os.Stat(path); err == nil && info.Size() > maxTokenFileBytes {
+		return "", fmt.Errorf("DHT_TOKEN_FILE: %s is larger than %d KiB, but must hold only a token", path, maxTokenFileBytes>>10)
+	}
 	text, err := lines.ReadTextFile(path)
 	if err != nil {
 		return "", fmt.Errorf("DHT_TOKEN_FILE: %w", err)
@@ -88,4 +96,16 @@ func (r *retrier) hasNewToken(status int) bool {
 	}
 	token, _ := r.session.tokenFile.current(0)
 	return token != r.token
+}
+
+// nameTokenSource adds to a 401 that the token came from the file, if the reader may be checking DHT_TOKEN instead.
+func (r *retrier) nameTokenSource(err error) {
+	const hint = "; the token is from DHT_TOKEN_FILE, which overrides DHT_TOKEN"
+	if statusOf(err) != http.StatusUnauthorized || r.session.tokenFile == nil || getenv("DHT_TOKEN") == "" {
+		return
+	}
+	// The error of a lookup has the hint already, and may be shared with other calls.
+	if rejection, _ := errors.AsType[*Error](err); !strings.HasSuffix(rejection.Detail, hint) {
+		rejection.Detail += hint
+	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/errcode"
+	"pipelinedht/tests/harness"
 )
 
 // useTokenFile sets DHT_TOKEN_FILE to a file with the token "old", and returns a function that replaces its contents.
@@ -150,4 +151,26 @@ func TestBatchResendsOnlyOperationsRejectedForOldToken(t *testing.T) {
 			t.Errorf("got %v and requests of %v operations, want no error, and 3 and then 2", err, sizes)
 		}
 	})
+}
+
+func TestTokenFileLargerThan128KiBIsRefused(t *testing.T) {
+	useTokenFile(t)("old" + strings.Repeat("\n", 128<<10))
+	c := client.New(harness.DeadAddress(t))
+	defer c.Close()
+	if _, err := c.Get(t.Context(), "k"); err == nil || !strings.Contains(err.Error(), "larger than 128 KiB") {
+		t.Errorf("got %v, want an error about the file's size", err)
+	}
+}
+
+func TestRejectionSaysThatTokenFileOverridesVariable(t *testing.T) {
+	useTokenFile(t)
+	for variable, want := range map[string]int{"overridden": 1, "": 0} {
+		t.Setenv("DHT_TOKEN", variable)
+		simulated(t, func(t *testing.T) {
+			c, _ := tokenClient(t, rejectOldToken)
+			if _, err := c.Get(t.Context(), "k"); err == nil || strings.Count(err.Error(), "overrides DHT_TOKEN") != want {
+				t.Errorf("with DHT_TOKEN=%s: got %v, want a 401 that names the override %d times", variable, err, want)
+			}
+		})
+	}
 }
