@@ -23,11 +23,8 @@ type correction struct {
 
 // corrections lists the allowed differences for each test script.
 var corrections = map[string][]correction{
-	"calls.py": {
-		{`\bnew, .*version=x.* with .*absent`, `^a version; .*'n' = b'v'`, `never matched "absent"`},
-	},
+	"calls.py": {},
 	"calls.mjs": {
-		{`fresh, .*version: x.* with .*absent`, `^number a version; .*"n" = \[118\]`, `never matched "absent"`},
 		{`^table.get\(key, x\) with (0|null)$|\.map\(table\.get`, `^"a/k" = \[52,49\]`, "refused an index or null after the key"},
 		{`^table.count\(key, x\) with (0|null)$`, `^number 1;`, "refused an index or null after the prefix"},
 		{`^table.(put|delete|batch|atomic)\(.*, x\) with null$`, `^(number a version|boolean true|"a/k" = )`, "refused null as options"},
