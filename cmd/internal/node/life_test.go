@@ -3,7 +3,6 @@ package node
 import (
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"testing"
 
@@ -13,20 +12,12 @@ import (
 	"pipelinedht/partition"
 )
 
-// statesBetween returns the states from first to last, in the order of their declaration.
-func statesBetween(first, last state) (states []state) {
-	for s := first; s <= last; s <<= 1 {
-		states = append(states, s)
-	}
-	return states
-}
-
 var errNoQuorum = remedy.Advisef("no quorum: %s", remedy.Start.As("start the other nodes"))
 
 // axisIn returns an axis with a reason like the one that the node gives in that state.
 func axisIn(s state) axis {
 	switch s {
-	case phaseRunning, searchBootstrapped, searchDone, planStaying:
+	case phaseRunning, searchBootstrapped, searchDone, keysAccepted, keysRefused, planStaying:
 		return axis{s, nil}
 	case phaseRemoved:
 		return axis{s, remedy.Advisef("removed: %s", remedy.Leave.Command())}
@@ -40,28 +31,39 @@ func axisIn(s state) axis {
 	return axis{s, fmt.Errorf("in state %#x", s)}
 }
 
-// everyLife yields every combination of the states.
-func everyLife() iter.Seq[life] {
-	return func(yield func(life) bool) {
-		for _, phase := range statesBetween(phaseStarting, phaseFailed) {
-			for _, search := range statesBetween(searchListening, searchRedirected) {
-				for _, plan := range statesBetween(planStaying, planStopping) {
-					for _, standing := range statesBetween(standingProvisional, standingRetired) {
-						for _, noQuorum := range []error{nil, errNoQuorum} {
-							l := life{phase: axisIn(phase), search: axisIn(search), plan: axisIn(plan), standing: standing, noQuorum: noQuorum}
-							if !yield(l) {
-								return
-							}
-						}
-					}
-				}
+// everyLife returns every combination of the states.
+func everyLife() []life {
+	lives := []life{{}, {noQuorum: errNoQuorum}}
+	combine := func(first, last state, set func(*life, state)) {
+		var combined []life
+		for _, l := range lives {
+			for s := first; s <= last; s <<= 1 {
+				set(&l, s)
+				combined = append(combined, l)
 			}
+		}
+		lives = combined
+	}
+
+	combine(phaseStarting, phaseFailed, func(l *life, s state) { l.phase = axisIn(s) })
+	combine(searchListening, searchRedirected, func(l *life, s state) { l.search = axisIn(s) })
+	combine(keysAccepted, keysRefused, func(l *life, s state) { l.keys = axisIn(s) })
+	combine(planStaying, planStopping, func(l *life, s state) { l.plan = axisIn(s) })
+	combine(standingProvisional, standingRetired, func(l *life, s state) { l.standing = s })
+	return lives
+}
+
+func TestOnlyNodeWhoseKeysWereRefusedServesBackupsWithoutServing(t *testing.T) {
+	for _, l := range everyLife() {
+		want := l.is(keysRefused) && l.is(phaseRunning) && l.is(searchWaiting|searchMerging|searchRedirected) && !l.is(standingRetired)
+		if got := l.verdict().requests == passBackups; got != want {
+			t.Fatalf("%+v: only backups pass: got %t, want %t", l, got, want)
 		}
 	}
 }
 
 func TestNodeServesExactlyIfRunningInItsClusterAndNotRetired(t *testing.T) {
-	for l := range everyLife() {
+	for _, l := range everyLife() {
 		serves := l.is(phaseRunning) && l.is(searchBootstrapped|searchDone) && !l.is(standingRetired)
 		isReady := serves && l.is(planStaying) && !l.is(standingLeft)
 		v := l.verdict()
@@ -73,7 +75,7 @@ func TestNodeServesExactlyIfRunningInItsClusterAndNotRetired(t *testing.T) {
 
 // Requests are held only in states that end within seconds, because clients would otherwise not try another node.
 func TestRequestsAreHeldOnlyWhileNodeStartsOrSwitches(t *testing.T) {
-	for l := range everyLife() {
+	for _, l := range everyLife() {
 		isBrief := l.is(searchListening) || (l.noQuorum == nil && (l.is(phaseStarting) || (l.is(switching) && !l.is(searching))))
 		want := isBrief && !l.is(phaseRemoved|phaseFenced|phaseFailed)
 		if got := l.verdict().requests == hold; got != want {
@@ -83,7 +85,7 @@ func TestRequestsAreHeldOnlyWhileNodeStartsOrSwitches(t *testing.T) {
 }
 
 func TestEveryStateThatIsNotReadyHasReasonAndEndsByItselfOrHasRemedy(t *testing.T) {
-	for l := range everyLife() {
+	for _, l := range everyLife() {
 		// Follow the events that the node causes itself, until it is ready, exits, or advises a remedy.
 		for now := l; now.verdict().notReady != nil; {
 			err := now.verdict().notReady
@@ -107,7 +109,7 @@ func TestEveryStateThatIsNotReadyHasReasonAndEndsByItselfOrHasRemedy(t *testing.
 }
 
 func TestTransitionsStayOnOneAxisAndAreUnambiguous(t *testing.T) {
-	axes := []state{phaseStarting | started | phaseFenced | phaseFailed, anySearch, planStaying | planLeaving | planStalled | planStopping}
+	axes := []state{phaseStarting | started | phaseFenced | phaseFailed, anySearch, keysAccepted | keysRefused, planStaying | planLeaving | planStalled | planStopping}
 	covered := make(map[event]state)
 	for _, row := range transitions {
 		if !slices.ContainsFunc(axes, func(axis state) bool { return (row.from|row.to)&^axis == 0 }) {

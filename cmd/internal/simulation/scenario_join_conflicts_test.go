@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/txn"
 	"pipelinedht/tests/harness"
 )
 
@@ -254,5 +256,69 @@ func TestSecondClusterWithKeysStopsServingUntilOlderClusterIsGone(t *testing.T) 
 		c.kill("b", "c")
 		c.awaitOneCluster("a", "d")
 		c.expect("second", "v", "a", "d")
+	})
+}
+
+// refuseJoiner starts node b with --join, while a and b both have the key that b compares last.
+func (c *cluster) refuseJoiner(dir string) (shared string) {
+	m := startMachines(c, dir, "a", "b")
+	shared = c.keyOfEach()[c.partitions-1]
+	c.putAll("a", c.keyOfEach(), "of a")
+	time.Sleep(time.Second) // equal versions would count as the same write
+	c.put("b", shared, "of b")
+	c.putAll("b", numbered("own", 2000), "v")
+
+	c.stop("b")
+	m.open("b", withJoin("a:1"))
+	c.awaitNotReady("b", "back up both sides")
+	return shared
+}
+
+func TestRefusedJoinerServesBackupButNoOtherRequest(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		shared := c.refuseJoiner(dir)
+		c.open("empty", withJoin("nobody:1"))
+		time.Sleep(time.Second)
+		_, err := c.node("empty").Table().OpenCut(context.Background(), txn.Scope{})
+		errIs(t, err, partition.ErrUnavailable)
+
+		table := c.node("b").Table()
+		cut, err := table.OpenCut(context.Background(), txn.Scope{})
+		harness.Must(t, err)
+		keys := 0
+		for p, holder := range cut.Holders {
+			reserve := func(int) (func(), error) { return func() {}, nil }
+			harness.Must(t, table.ReadCut(context.Background(), txn.View{Cut: cut.ID, Holder: holder}, partition.ID(p), nil, reserve,
+				func(page partition.Page) error { keys += len(page.Items); return nil }))
+		}
+		harness.Must(t, table.ReleaseCut(context.Background(), cut.ID))
+		if keys != 2001 {
+			t.Errorf("the backup has %d keys, want 2001", keys)
+		}
+
+		errIs(t, execute(c.node("b"), request{kind: get, key: shared}).err, partition.ErrUnavailable)
+		errIs(t, execute(c.node("b"), request{kind: put, key: shared}).err, partition.ErrUnavailable)
+		errIs(t, c.tryList("b"), partition.ErrUnavailable)
+		errIs(t, c.node("b").Ready(), partition.ErrUnavailable)
+	})
+}
+
+func TestRefusedJoinerComparesOnlyTheConflictAgainUntilItIsGone(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		var reads atomic.Int64
+		c.options = append(c.options, func(cfg *Config) { cfg.AfterRead = func() { reads.Add(1) } })
+		shared := c.refuseJoiner(dir)
+
+		whole := reads.Swap(0)
+		time.Sleep(5 * time.Second)
+		if got := reads.Load(); got == 0 || got >= whole {
+			t.Errorf("the retries of five seconds have read %d keys, want some, but fewer than one comparison's %d", got, whole)
+		}
+
+		c.del("a", shared)
+		c.awaitOneCluster("a", "b")
+		c.expect(shared, "of b", "a")
 	})
 }
