@@ -280,11 +280,11 @@ func TestRefusedJoinerServesBackupButNoOtherRequest(t *testing.T) {
 		shared := c.refuseJoiner(dir)
 		c.open("empty", withJoin("nobody:1"))
 		time.Sleep(time.Second)
-		_, err := c.node("empty").Table().OpenCut(context.Background(), txn.Scope{})
+		_, err := c.node("empty").Table().OpenCut(context.Background(), txn.AllKeys)
 		errIs(t, err, partition.ErrUnavailable)
 
 		table := c.node("b").Table()
-		cut, err := table.OpenCut(context.Background(), txn.Scope{})
+		cut, err := table.OpenCut(context.Background(), txn.AllKeys)
 		harness.Must(t, err)
 		keys := 0
 		for p, holder := range cut.Holders {
