@@ -171,6 +171,7 @@ func (c *cluster) config(name string) Config {
 		Partitions:     c.partitions,
 		Replicas:       c.replicas,
 		ShortLogs:      c.shortLogs,
+		MixesWithDisks: true, // so that one world has joins that overwrite keys, empty restarts and disk faults
 		IndexStepDelay: c.indexStepDelay,
 		CompareEvery:   c.compareEvery,
 		Logger:         c.log,

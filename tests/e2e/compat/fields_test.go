@@ -81,7 +81,7 @@ func exposedFields(t *testing.T, n *harness.Node, key string) map[string]bool {
 func TestReleasedFieldsAndMetricsStillExist(t *testing.T) {
 	t.Parallel()
 	n := harness.StartDurable(t, "peer1", "--cluster", "tests", "--zone", "a")
-	first := harness.Start(t, "peer2", "--cluster", "tests", "--zone", "b")
+	first := harness.StartDurable(t, "peer2", "--cluster", "tests", "--zone", "b")
 	must(t, n.Join(first.Contact()))
 	// Some fields depend on timing, or on which node is the key's primary. Every run must see the same ones.
 	harness.AwaitSettled(t, []*harness.Node{n, first})

@@ -29,7 +29,7 @@ func TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover(t *testing.T) {
 	l.start(t, l.stream, l.followPages)
 	l.await(t)
 
-	fourth := harness.Start(t, "peer4")
+	fourth := harness.StartDurable(t, "peer4", "--retire-on-leave=false")
 	must(t, fourth.Join(nodes[0].Contact()))
 	l.await(t)
 	nodes[1].Kill()

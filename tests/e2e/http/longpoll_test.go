@@ -16,7 +16,7 @@ import (
 func TestLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--partitions", "32")
-	more := harness.Start(t, "peer4")
+	more := harness.StartDurable(t, "peer4", "--retire-on-leave=false")
 	harness.AwaitSettled(t, nodes)
 
 	const keys = 30 // so that each node is primary for some

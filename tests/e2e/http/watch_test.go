@@ -60,7 +60,7 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 		t.Errorf("%d partitions were sent again after a moment", resets)
 	}
 
-	fourth := harness.Start(t, "peer4")
+	fourth := harness.StartDurable(t, "peer4", "--retire-on-leave=false")
 	must(t, fourth.Join(nodes[0].Contact()))
 	nodes[2].Restart()
 	harness.AwaitSettled(t, append(slices.Clone(nodes), fourth))
