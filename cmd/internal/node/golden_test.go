@@ -12,7 +12,7 @@ import (
 // cluster status.
 func TestGoldenFormats(t *testing.T) {
 	golden.Check(t,
-		golden.JSON[datadir.State]("state"),
+		golden.JSON[datadir.State]("state", "ignores_comments"),
 		golden.JSON[storedSettings]("settings"),
 		golden.JSON[status.NodeReport]("report", "secret_comment"),
 	)

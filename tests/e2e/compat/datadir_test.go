@@ -124,14 +124,14 @@ func TestBackupOfEachReleaseRestores(t *testing.T) {
 	})
 }
 
-// In release 0.1.0 these flags mattered only on the node that bootstrapped a cluster. So other members may be
-// started with any values.
-func TestLegacyDataDirToleratesMismatchedFlags(t *testing.T) {
+// In release 0.1.0 these flags mattered only on the node that bootstrapped a cluster, so other members may have any values.
+// The refusal comes after the conversion, and must lose nothing.
+func TestLegacyDataDirRefusesMismatchedFlagsAndOpensWithoutThem(t *testing.T) {
 	t.Parallel()
-	n := harness.StartSpec(t, harness.Spec{
-		Name: "alone", Dir: unpackRelease(t, "e3f02f1"), Durable: true, Args: []string{"--partitions", "16", "--replicas", "2"},
-	})
-	n.AwaitLog("the cluster has 8 partitions, not 16")
+	dir := unpackRelease(t, "e3f02f1")
+	harness.ExpectCLIError(t, harness.ServeArgs(t, "alone", "--data-dir", filepath.Join(dir, "alone"), "--partitions", "16"),
+		"give --partitions 8, or leave it out")
+	checkStoredKeys(t, filepath.Join(dir, "alone.txt"), harness.StartSpec(t, harness.Spec{Name: "alone", Dir: dir, Durable: true}))
 }
 
 // Release 0.1.0 accepted keys of up to 64 KiB.
