@@ -178,6 +178,38 @@ func TestWatchBacksOffAndEndsWithRejectionCode(t *testing.T) {
 	})
 }
 
+func TestWatchReportsSilentConnectionButNotSlowLoop(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		connections := 0
+		n := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/db" {
+				fmt.Fprint(w, `{}`)
+				return
+			}
+			connections++
+			for i := range 2 {
+				fmt.Fprintf(w, `{"event":"synced","id":"c%d-%d"}`+"\n", connections, i)
+				http.NewResponseController(w).Flush()
+				time.Sleep(time.Second)
+			}
+			<-r.Context().Done()
+		})
+
+		var got []string
+		ctx := client.WithWatchStatus(t.Context(), func(error) { got = append(got, "wait") }, func() { got = append(got, "current") })
+		for e, err := range n.Watch(ctx, client.Watching{}) {
+			mustSucceed(t, err)
+			if got = append(got, e.ID); e.ID == "c2-1" {
+				break
+			}
+			time.Sleep(time.Hour)
+		}
+		if want := []string{"c1-0", "c1-1", "wait", "c2-0", "current", "c2-1"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
 const quorumLost = `{"status":503,"code":"nodes_missing","detail":"no quorum"}`
 
 // withoutQuorum lists the ways in which a node without a quorum rejects a watch.
