@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/cmd/internal/status"
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
@@ -193,11 +194,11 @@ func (d *Disk) Err() error {
 	if s == nil || !s.ReadOnly {
 		return nil
 	}
-	remedy := fmt.Sprintf("free some space, or restart the node with a --disk-reserve below %d MiB", s.Reserve>>20)
+	advice := remedy.Advisef("%s, or restart the node with a --disk-reserve below %d MiB", remedy.AddSpace.As("free some space"), s.Reserve>>20)
 	if d.store.InMemory() {
-		remedy = "delete keys, or add a node, which can use half of its memory limit (GOMEMLIMIT or the container's limit) for data; " +
-			"a restart would erase this node's replicas"
+		advice = remedy.Advisef("%s, or %s, which can use half of its memory limit (GOMEMLIMIT or the container's limit) for data; "+
+			"a restart would erase this node's replicas", remedy.DeleteKeys.As("delete keys"), remedy.AddNode.As("add a node"))
 	}
-	return fmt.Errorf("%w: this node accepts no new values until %d MiB are free in %s (%d MiB are free now); %s",
-		partition.ErrUnavailable, (resumeThreshold(s)+1<<20-1)>>20, d.location, s.Free>>20, remedy)
+	return fmt.Errorf("%w: this node accepts no new values until %d MiB are free in %s (%d MiB are free now); %w",
+		partition.ErrUnavailable, (resumeThreshold(s)+1<<20-1)>>20, d.location, s.Free>>20, advice)
 }

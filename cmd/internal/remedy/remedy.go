@@ -75,8 +75,8 @@ func (s Step) String() string { return s.words }
 // Advice is a message, and the steps that it advises. It is also an error. The zero value is the empty message.
 type Advice struct {
 	Text string
-	// Steps are alternatives, in the order of the text: the operator takes the first one that is possible and has not been
-	// taken. There are none if the state ends by itself.
+	// Steps are alternatives, in the order of the text. Each is safe if its condition holds, such as that a node is lost for
+	// good. There are none if the state ends by itself.
 	Steps []Step
 }
 

@@ -24,6 +24,9 @@
 //  5. The faults stop. The cluster must become idle, with equal replicas that match the responses to the clients. Every
 //     budget of every running node must be empty.
 //  6. The histories must be linearizable. The liveness and status checks compare the observations with the timeline.
+//  7. Mishaps may follow: a drill on copies, a joiner with keys, full disks, the loss of a majority, a new address. After
+//     each, an operator does only what the status and /readyz advise. The cluster must become healthy with every key
+//     that a disk still had, and its summary must be true meanwhile.
 //
 // To extend the simulations, add an entry to one of these lists:
 //
@@ -32,6 +35,7 @@
 //	startClients      sim_run_test.go      workloads and their safety checks
 //	loadBursts.call   sim_bursts_test.go   calls in flight when a fault is injected
 //	everyApp          sim_apps_test.go     applications that use the Go client
+//	runMishaps        sim_mishaps_test.go  states that need an operator
 //	everyCheck        sim_checks_test.go   liveness and status checks
 //
 // # Rules
