@@ -71,6 +71,7 @@ func TestReadFailsUnlessBodyHasStatedLength(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var body atomic.Value
 			c := fakeNodeClient(t, func(w http.ResponseWriter, req *http.Request) { r.respond(w, req, body.Load().(string)) })
+			c = c.At(c.Address()) // which does not retry
 
 			body.Store(r.body)
 			if got, err := r.read(t.Context(), c); got != r.want || err != nil {
