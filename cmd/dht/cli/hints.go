@@ -68,11 +68,18 @@ func (p *Program) withPrefix(command, prefix string) string {
 
 // RejectGlob returns an error if a prefix looks like a Redis glob pattern, because the command would otherwise report
 // success for keys that it has missed. A star is legal in keys, so call RejectGlob only if the prefix matched nothing.
+//
+// With --encoded, a prefix is written as dht keys prints keys, so its star is literal. That lets a script accept that such a
+// prefix is empty.
 func (p *Program) RejectGlob(prefix, command string) error {
-	if advice := p.globAdvice(prefix, command); advice != "" {
+	advice := p.globAdvice(prefix, command)
+	switch {
+	case advice == "", p.encoded != nil && p.encoded.Value.String() == "true":
+		return nil
+	case p.encoded == nil:
 		return fmt.Errorf("no key starts with %q, and %s", Truncate(prefix), advice)
 	}
-	return nil
+	return fmt.Errorf("no key starts with %q. If the star is literal, percent-encode the prefix and add --encoded; %s", Truncate(prefix), advice)
 }
 
 // HintGlob is like RejectGlob, but only warns.

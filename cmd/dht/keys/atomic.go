@@ -35,7 +35,7 @@ have up to 128 operations, each on a different key. Their fields are:
 
   op             put (the default), delete, add, get, or check, which only tests a condition
   key, value     the key, and its value as a string or any JSON; use key64 and value64 for base64
-  if-match       require the key to have this version; "*" requires it to exist
+  if-match       require the key to have this version, which is "absent" if it is missing; "*" requires it to exist
   if-none-match  "*" requires the key not to exist
   by, min, max   for add: the increment, and the bounds of the sum
   ttl            time to live, such as 30 or "15m"; "keep" leaves the expiry unchanged
