@@ -20,9 +20,9 @@ func axisIn(s state) axis {
 	case phaseRunning, searchBootstrapped, searchDone, keysAccepted, keysRefused, planStaying:
 		return axis{s, nil}
 	case phaseRemoved:
-		return axis{s, remedy.Advisef("removed: %s", remedy.Leave.Command())}
+		return axis{s, adviceOf(member.ErrRemoved)}
 	case phaseFenced:
-		return axis{s, remedy.Advisef("fenced: %s", remedy.Inspect.As("follow the manual"))}
+		return axis{s, adviceOf(member.ErrFenced)}
 	case planLeaving, planStalled:
 		return axis{s, errLeaving}
 	case planStopping:

@@ -64,7 +64,7 @@ func TestAddAtAnyMomentOfAJoinLosesNoValue(t *testing.T) {
 	t.Parallel()
 	seed := soak.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
-	const span = 3 * time.Second // covers both comparisons
+	const span = 2 * time.Second // covers both comparisons
 	steps := soak.Size(4, 30)
 
 	var outcomes []bool
@@ -140,4 +140,67 @@ func TestJoinerThatBacksOutOfSingleNodeLeavesItServing(t *testing.T) {
 		c.join("b", "a")
 		c.expect(key, storedNumber(100), "a")
 	})
+}
+
+func TestJoinerWithKeysDoesNotWaitForDeadMember(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		key := c.prepareJoinerWithBalance(dir)
+		c.kill("c")
+		c.join("joiner", "a")
+		c.expect(key, storedNumber(100), "a")
+	})
+}
+
+// The member is up, so it may be running an add that the joiner cannot wait for.
+func TestJoinerWithKeysBacksOutIfItCannotReachLiveMember(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		key := c.prepareJoinerWithBalance(dir)
+		follower := abc[1+slices.IndexFunc(abc[1:], func(name string) bool { return !c.isLeader(name) })]
+		heal := c.cutOff("joiner", follower)
+		_, err := c.tryJoin("joiner", "a")
+		expectWords(t, err, "the member "+follower, "did not respond")
+		c.awaitOneMap(abc)
+		c.expect(key, "-", "a")
+
+		heal()
+		c.join("joiner", "a")
+		c.expect(key, storedNumber(100), "a")
+	})
+}
+
+func TestJoinerThatIsKilledAfterAdmissionStillFindsConflict(t *testing.T) {
+	t.Parallel()
+	for _, delay := range []time.Duration{0, 200 * time.Millisecond, 400 * time.Millisecond} {
+		dir := memoryDir(t)
+		runSim(t, func(c *cluster) {
+			m := startMachines(c, dir, "a", "b")
+			key := c.keyOfEach()[0]
+			c.put("a", "other", "v")
+			c.put("b", key, storedNumber(100))
+			c.putAll("b", numbered("own", 1000), "v")
+
+			c.net.slow(20 * time.Millisecond)
+			joiner := c.node("b")
+			c.tasks.Go(func() { c.tryJoinOf(joiner, "a") })
+			time.Sleep(300 * time.Millisecond) // the first comparison has passed the key
+			harness.Must(t, increment(c.node("a"), key))
+			c.eventually(time.Minute, "admitted", func() error {
+				if len(c.node("a").Ring().Peers) < 2 {
+					return errors.New("b is no peer")
+				}
+				return nil
+			})
+			time.Sleep(delay)
+			m.kill([]string{"b"})("b")
+
+			c.awaitDone(m.names)
+			c.awaitOneMap([]string{"a"})
+			c.expect(key, storedNumber(1), "a")
+			c.expect("own1", "-", "a")
+			c.awaitReady(c.node("b"))
+			c.expect(key, storedNumber(100), "b")
+		})
+	}
 }
