@@ -79,7 +79,7 @@ func TestOnlyOneOfTwoNodesWithKeysServesIfTheyRestartTogether(t *testing.T) {
 			c.put(name, "of "+name, "v")
 			c.stop(name)
 		}
-		c.net.slow(10 * time.Millisecond)
+		c.net.slow(100 * time.Millisecond) // so that their first polls overlap
 		for _, name := range m.names {
 			m.open(name, joining("a", "b"))
 		}

@@ -24,7 +24,7 @@ import (
 // which the comparison reaches first.
 func (c *cluster) prepareJoinerWithBalance(dir string) (key string) {
 	startMachines(c, dir, "a", "b", "c", "joiner").formCluster(abc...)
-	c.put("a", "other", "v")
+	c.putAll("a", numbered("other", 100), "v") // a partition without keys is not read from the store
 	key = c.keyOfEach()[0]
 	c.put("joiner", key, storedNumber(100))
 	c.putAll("joiner", numbered("own", 1000), "v")
