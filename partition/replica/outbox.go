@@ -1,6 +1,10 @@
 package replica
 
-import "pipelinedht/partition"
+import (
+	"slices"
+
+	"pipelinedht/partition"
+)
 
 const (
 	// defaultLargeEntry is the default of Config.LargeEntry, and also its upper limit.
@@ -10,6 +14,8 @@ const (
 	maxAppendBytes = 512 << 10
 	// maxAcks limits an AckBatch, so that it fits the Control lane.
 	maxAcks = 4096
+	// A Write cannot be split between commits, so extendWrite adds only about 1 MiB to it.
+	maxMergedEntries, maxMergedEntry = 256, 4 << 10
 )
 
 // outbox collects the work for the caller, and batches messages by peer. If 500 partitions are written at the same
@@ -45,6 +51,28 @@ func (o *outbox) complete(c Completion) { o.ready.Completions = append(o.ready.C
 func (o *outbox) addJob(j Job) { o.ready.Jobs = append(o.ready.Jobs, j) }
 
 func (o *outbox) write(w Write) { o.writes = append(o.writes, w) }
+
+// extendWrite merges w into the newest queued Write, if both append entries to the same replica, and reports whether it has
+// done so. A primary accepts a run of writes one by one, but stores and commits them more cheaply together.
+func (o *outbox) extendWrite(w *Write) bool {
+	if len(o.writes) == 0 || len(w.Entries) != 1 || w.Entries[0].Size() > maxMergedEntry {
+		return false
+	}
+	last := &o.writes[len(o.writes)-1]
+	isSameLog := last.replica == w.replica && last.resets == w.resets
+	// A trim is journalled before its Write's entries are added, so neither Write may have one.
+	if !isSameLog || len(last.Entries) == 0 || len(last.Entries) >= maxMergedEntries || last.Trim != 0 || w.Trim != 0 {
+		return false
+	}
+
+	if !last.ownsEntries {
+		last.Entries = slices.Clip(last.Entries) // the array is shared with the log tail, or with a message
+		last.ownsEntries = true
+	}
+	last.Entries = append(last.Entries, w.Entries...)
+	last.Commit, last.last = w.Commit, w.last
+	return true
+}
 
 // send queues a message for Node.Messages. A message on the Control lane goes into the next Ready instead.
 func (o *outbox) send(to partition.NodeID, lane partition.Lane, m Message) {

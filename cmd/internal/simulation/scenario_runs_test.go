@@ -1,0 +1,85 @@
+package simulation
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/tests/harness"
+)
+
+// restoreRunOverOtherKeys restores a run of keys into a partition in which some have newer values, among so many other
+// records that the scan stops halfway. It returns an error if a restore has replaced a newer value, or has skipped a key.
+func (c *cluster) restoreRunOverOtherKeys() error {
+	c.partitions = 1
+	c.startCluster("a", "b", "c")
+	user := c.goClient("b")
+	defer user.Close()
+
+	var lines strings.Builder
+	var present []string
+	const keys = 20
+	for i := range keys {
+		key := fmt.Sprintf("k%02d", i)
+		fmt.Fprintf(&lines, `{"op":"restore","key":%q,"value":"restored","etag":"7"}`+"\n", key)
+		present = append(present, numbered(key+"/", 6)...)
+		if i%2 == 1 {
+			present = append(present, key)
+		}
+	}
+	c.putMany(user, present)
+
+	results := json.NewDecoder(strings.NewReader(c.send("c", "POST", "/db", lines.String(), "Content-Type", "application/x-ndjson").Body))
+	for i := range keys {
+		wantStatus, wantValue := http.StatusOK, "restored"
+		if i%2 == 1 {
+			wantStatus, wantValue = http.StatusPreconditionFailed, "v"
+		}
+		var result restoreResponse
+		harness.Must(c.t, results.Decode(&result))
+		if value := c.send("a", "GET", fmt.Sprintf("/db/k%02d", i), "").Body; result.Status != wantStatus || value != wantValue {
+			return fmt.Errorf("key %d: got %d and %q, want %d and %q", i, result.Status, value, wantStatus, wantValue)
+		}
+	}
+	return nil
+}
+
+func TestRestoredRunKeepsNewerValues(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) { harness.Must(t, c.restoreRunOverOtherKeys()) })
+}
+
+// A run's writes are stored together, but each keeps its own operation ID. Adds show whether a retry has applied one twice.
+func TestRunIsAppliedOnceWhenItsPrimaryDiesBeforeResponding(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		c.partitions = 3
+		c.startCluster("a", "b", "c")
+		user := c.goClient("a")
+		defer user.Close()
+		var adds []client.Op
+		for _, key := range numbered("k", 300) {
+			adds = append(adds, client.Op{Key: key, Op: "add", By: new(int64(1))})
+		}
+
+		c.net.slow(20 * time.Millisecond)
+		background(c, func() bool {
+			time.Sleep(70 * time.Millisecond) // a's request has reached b, and b's entries its followers
+			c.kill("b")
+			return true
+		})
+		for result, err := range user.Batch(c.ctx, slices.Values(adds)) {
+			if err != nil || result.Status != http.StatusOK || string(result.Value) != "1" {
+				t.Fatalf("got %+v, %v, want the sum 1", result, err)
+			}
+		}
+		if c.node("b") != nil {
+			t.Error("the batch has ended before the failure")
+		}
+	})
+}
