@@ -262,19 +262,20 @@ func TestImportReportsFailureWhileInputIsBlocked(t *testing.T) {
 		p := &cli.Program{Stdout: io.Discard, Stderr: io.Discard, LookupEnv: func(string) (string, bool) { return "", false }}
 		i := &importer{p: p, count: p.NewKeyCounter(), duplicates: importfile.NewDuplicates()}
 		i.rows = newPipeline(t.Context(), c.batch, c.reachesNode, i.acknowledge)
+		i.sorter = newSorter(i.rows, func() int { return 1 })
 		if err := i.open(io.MultiReader(strings.NewReader(text.String()), stalled), importfile.Options{}); err != nil {
 			t.Fatal(err)
 		}
 
 		err := i.write(t.Context())
 
-		if !errors.Is(err, errBroken) || i.lastAcked.Line != rows-1 || i.count.Failed != 0 {
+		if !errors.Is(err, errBroken) || i.succeeded() == 0 || i.count.Failed != 0 {
 			t.Errorf("got %v, and %d failed rows", err, i.count.Failed)
 		}
 	})
 }
 
-func TestInterruptedImportCountsLaterBatchesAndAdvisesNoResume(t *testing.T) {
+func TestInterruptedImportCountsLaterBatchesAndResumesBeforeTheGap(t *testing.T) {
 	later := &importBatch{
 		ops: make([]record.Operation, 1), rows: []batchRow{{position: importfile.Position{Line: 9}}},
 		results: []record.Answer{{Status: http.StatusOK}}, done: make(chan struct{}),
@@ -283,10 +284,11 @@ func TestInterruptedImportCountsLaterBatchesAndAdvisesNoResume(t *testing.T) {
 	i := &importer{source: &importfile.Source{Format: importfile.Records, Plain: true}, plural: "lines"}
 	i.count = (&cli.Program{Stderr: t.Output()}).NewKeyCounter()
 	i.rows = &pipeline{report: i.acknowledge, inFlight: []*importBatch{later}}
+	i.sorter = &sorter{pipeline: i.rows, report: i.acknowledge, finishedTo: importfile.Position{Line: 1}}
 	i.acknowledge(importfile.Position{Line: 1}, &record.Answer{Status: http.StatusOK})
 
-	const want = "2 lines done, 0 failed; the import stopped: rejected"
-	if got := i.interrupted(errors.New("rejected")); got.Error() != want {
-		t.Errorf("got %q, want %q", got, want)
+	const want = "all lines up to 1 are done, and some later ones: resume with tail -n +2; the import stopped: rejected"
+	if got := i.interrupted(errors.New("rejected")); got.Error() != want || i.succeeded() != 2 {
+		t.Errorf("got %q with %d lines done, want %q with 2", got, i.succeeded(), want)
 	}
 }
