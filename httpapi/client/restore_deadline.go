@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/client/private"
-	"pipelinedht/httpapi/errcode"
 	"pipelinedht/partition"
 	"pipelinedht/partition/notify"
 )
@@ -25,6 +24,9 @@ import (
 const (
 	// minBatchLifetime is the shortest time from the start of an attempt to its deadline.
 	minBatchLifetime = 10 * time.Second
+	// maxFirstUpload limits the time allowed for the first batches' upload. If a node fails then, the restore cannot end
+	// before that time has passed.
+	maxFirstUpload = time.Minute
 	// maxReadingAge is how long a reading of the cluster's clock is extrapolated with the local clock.
 	maxReadingAge = 10 * time.Second
 	// clockMargin is how far a primary's clock may be behind that of the node whose clock the restore reads.
@@ -35,9 +37,12 @@ const (
 // for concurrent use.
 type batchDeadlines struct {
 	mu      sync.Mutex
-	reading partition.Time // the cluster's time at readAt; 0 if the cluster has no deadlines
+	reading partition.Time // the cluster's time at readAt; 0 if the clock cannot be read
 	readAt  time.Time
 	slowest time.Duration // the longest attempt in which every write had a known outcome
+
+	hasCompleted bool // slowest is set
+	workers      int  // how many attempts may upload at a time; set before the first
 
 	// The remaining fields describe the attempts with an unknown outcome.
 	latest     partition.Time  // their latest deadline; 0 if there is none
@@ -49,7 +54,7 @@ type deadlinesKey struct{}
 
 // withDeadlines returns the context for one restore.
 func withDeadlines(ctx context.Context) (context.Context, *batchDeadlines) {
-	d := &batchDeadlines{noDeadline: make(map[string]bool)}
+	d := &batchDeadlines{workers: 1, noDeadline: make(map[string]bool)}
 	return context.WithValue(ctx, deadlinesKey{}, d), d
 }
 
@@ -57,19 +62,20 @@ func deadlinesOf(ctx context.Context) *batchDeadlines {
 	return ctx.Value(deadlinesKey{}).(*batchDeadlines)
 }
 
-// next returns the deadline for an attempt that starts now, or 0 if the cluster has no deadlines. A retry always reads
+// next returns the deadline for an attempt that starts now, or 0 if the clock cannot be read. A retry always reads
 // the clock, because a jump of the clock may have made the previous attempt expire.
 //
 // The deadline allows twice as much time as the slowest attempt took, so that a batch on a slow link or a throttled
-// node does not expire every time.
-func (d *batchDeadlines) next(a *batchAttempt) (partition.Time, error) {
+// node does not expire every time. Until an attempt has completed, it assumes a link of the minimum rate, shared by all
+// workers. bytes is the size of the attempt's keys and values.
+func (d *batchDeadlines) next(a *batchAttempt, bytes int) (partition.Time, error) {
 	d.mu.Lock()
 	reading, readAt := d.reading, d.readAt
 	d.mu.Unlock()
 
 	if a.isRetry || time.Since(readAt) > maxReadingAge {
 		var err error
-		if reading, err = a.node.readClock(a.ctx); err != nil && !lacksClock(err) {
+		if reading, err = a.node.readClock(a.ctx); err != nil && !isRejection(err) { // a proxy may block the path
 			return 0, err
 		}
 		readAt = time.Now()
@@ -81,7 +87,12 @@ func (d *batchDeadlines) next(a *batchAttempt) (partition.Time, error) {
 	if reading == 0 {
 		return 0, nil
 	}
-	return reading.After(time.Since(readAt) + max(minBatchLifetime, 2*d.slowest)), nil
+
+	lifetime := max(minBatchLifetime, 2*d.slowest)
+	if !d.hasCompleted {
+		lifetime += min(time.Duration(bytes*d.workers)*timePerByte, maxFirstUpload)
+	}
+	return reading.After(time.Since(readAt) + lifetime), nil
 }
 
 // readClock returns the cluster's time.
@@ -92,14 +103,12 @@ func (s session) readClock(ctx context.Context) (partition.Time, error) {
 	return clock.Microseconds, err
 }
 
-// lacksClock reports whether reading the clock has failed because of the node's level, or a proxy that blocks the path.
-func lacksClock(err error) bool { return isRejection(err) || hasCode(err, errcode.Unsupported) }
-
 // completed records an attempt after which none of its writes can take effect.
 func (d *batchDeadlines) completed(a *batchAttempt) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.slowest = max(d.slowest, time.Since(a.start))
+	d.hasCompleted = true
 }
 
 // abandoned records an attempt whose writes may still take effect.

@@ -12,7 +12,6 @@ import (
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
 	"pipelinedht/httpapi/record"
-	"pipelinedht/partition"
 )
 
 // nodeWithUnreadableKey returns a fake node that fails each line that has to read the key "bad". problem has the JSON
@@ -58,11 +57,7 @@ func TestRestoreContinuesAfterUnreadableKey(t *testing.T) {
 	n, dir := dht.StartNode(t, nil, "--partitions", "1"), t.TempDir()
 	runAll(t, n, "put bad v", "put good v", "backup "+dir)
 
-	for _, problem := range []string{
-		`"subcode":"replica_corrupt","detail":"damaged"`,
-		fmt.Sprintf(`"detail":"%v: see dht status"`, partition.ErrOnlyReplicaCorrupt), // as at level 13
-	} {
-		expectMessages(t, nodeWithUnreadableKey(t, problem).Run(t, "", "restore", "--overwrite", dir), cli.ExitOK, "2 keys are now")
-		expectMessages(t, nodeWithUnreadableKey(t, problem).Run(t, "", "restore", dir), cli.ExitError, "1 key is now", "damaged")
-	}
+	const problem = `"subcode":"replica_corrupt","detail":"damaged"`
+	expectMessages(t, nodeWithUnreadableKey(t, problem).Run(t, "", "restore", "--overwrite", dir), cli.ExitOK, "2 keys are now")
+	expectMessages(t, nodeWithUnreadableKey(t, problem).Run(t, "", "restore", dir), cli.ExitError, "1 key is now", "damaged")
 }

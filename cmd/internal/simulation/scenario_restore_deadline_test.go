@@ -72,24 +72,27 @@ func (c *cluster) startWithKeysToRestore() []string {
 	return keys
 }
 
-func TestDelayedBatchOfFinishedRestoreBringsNoDeletedKeyBack(t *testing.T) {
+func TestDelayedBatchesOfFinishedRestoreBringNoDeletedKeyBack(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		keys := c.startWithKeysToRestore()
-		var delayed []byte
+		var delayed [][]byte
 		app := c.backUpAndRestore(keys, func(request []byte) bool {
-			isFirst := delayed == nil
-			if isFirst {
-				delayed = request
+			if len(delayed) == 2 {
+				return true
 			}
-			return !isFirst
+			delayed = append(delayed, request)
+			time.Sleep(5 * time.Second) // so the second attempt has a much later deadline than the first
+			return false
 		})
 		for _, key := range keys {
 			c.del("b", key)
 		}
 
-		results, err := deliver(c.ctx, app, delayed)
-		if err != nil || strings.Count(results, "deadline has passed") != len(keys) {
-			t.Errorf("the delayed batch: got %q, %v, want each write rejected", results, err)
+		for i, request := range delayed {
+			results, err := deliver(c.ctx, app, request)
+			if err != nil || strings.Count(results, "deadline has passed") != len(keys) {
+				t.Errorf("delayed batch %d: got %q, %v, want each write rejected", i+1, results, err)
+			}
 		}
 		c.expectAll(keys, "-", "a")
 	})
@@ -124,6 +127,22 @@ func TestRestoreResendsExpiredBatchWithMoreTime(t *testing.T) {
 		})
 		if batches != 2 {
 			t.Errorf("the batch was sent %d times, want 2", batches)
+		}
+	})
+}
+
+func TestRestoreSendsItsFirstBatchOnceOverSlowLink(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		keys := c.startWithKeysToRestore()
+		c.putAll("a", numbered("large", 5), strings.Repeat("v", 50_000)+"\x00")
+		batches := 0
+		c.backUpAndRestore(keys, func([]byte) bool {
+			batches++
+			time.Sleep(14 * time.Second) // about 20 kB a second
+			return true
+		})
+		if batches != 1 {
+			t.Errorf("the batch was sent %d times, want once", batches)
 		}
 	})
 }
