@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,26 +15,27 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// maxCommandKeys caps the number of documents that the commands handle.
+// maxCommandKeys caps the number of documents that the commands handle, unless -documents is given.
 const maxCommandKeys = 20_000
 
 // task is a job for a store's command-line tools. It concerns all documents.
 type task string
 
 const (
-	keysTask    task = "Command: keys"
-	exportTask  task = "Command: export"
-	backupTask  task = "Command: backup"
-	importTask  task = "Command: import"  // reads what exportTask has written
-	restoreTask task = "Command: restore" // reads what backupTask has written
-	deleteTask  task = "Command: delete by prefix"
+	keysTask     task = "Command: keys"
+	exportTask   task = "Command: export"
+	backupTask   task = "Command: backup"
+	importTask   task = "Command: import"           // reads what exportTask has written
+	shuffledTask task = "Command: import, shuffled" // reads the same lines in random order
+	restoreTask  task = "Command: restore"          // reads what backupTask has written
+	deleteTask   task = "Command: delete by prefix"
 )
 
 // tasks ends with the only task that leaves the store empty.
-var tasks = []task{keysTask, exportTask, backupTask, importTask, restoreTask, deleteTask}
+var tasks = []task{keysTask, exportTask, backupTask, importTask, shuffledTask, restoreTask, deleteTask}
 
 // preparations maps a task to the one that runs before each of its rounds, unmeasured.
-var preparations = map[task]task{importTask: deleteTask, restoreTask: deleteTask, deleteTask: importTask}
+var preparations = map[task]task{importTask: deleteTask, shuffledTask: deleteTask, restoreTask: deleteTask, deleteTask: importTask}
 
 // command is a command line, and the files of its standard input and output. An empty name means none.
 type command struct {
@@ -51,11 +53,20 @@ func measureCommands(b *bench) {
 		return
 	}
 
-	small := *b
-	small.keys = min(b.keys, maxCommandKeys)
-	small.valueBytes = smallValueBytes
-	b = &small
+	sizes := b.documents
+	if sizes == nil {
+		sizes = []int{min(b.keys, maxCommandKeys)}
+	}
+	for _, size := range sizes {
+		b.scope(fmt.Sprint(size), func(b *bench) {
+			b.keys = size
+			b.valueBytes = smallValueBytes
+			b.compareCommands(selected)
+		})
+	}
+}
 
+func (b *bench) compareCommands(selected []task) {
 	var stores []*store
 	tools := make(map[*store]toolbox)
 	for _, name := range []string{ourStore, releaseStore, postgresStore} {
@@ -65,6 +76,7 @@ func measureCommands(b *bench) {
 			tools[s] = b.toolsOf(s)
 			b.runCommand(tools[s][exportTask])
 			b.runCommand(tools[s][backupTask])
+			b.shuffleLines(tools[s][exportTask].stdout)
 		}
 	}
 
@@ -77,11 +89,26 @@ func measureCommands(b *bench) {
 			rows = append(rows, b.commandRow(s, tools[s], t))
 		}
 
-		b.reportClients(string(t), rows...)
+		b.reportClients(fmt.Sprintf("%s, %d documents", t, b.keys), rows...)
+		if _, writes := preparations[t]; writes {
+			b.reportOtherClients(stores, tools, t)
+		}
 		for _, s := range stores {
 			b.checkDocuments(s, tools[s], t)
 		}
 	}
+}
+
+// shuffledSuffix names the copy of a file that shuffleLines writes.
+const shuffledSuffix = "-shuffled"
+
+func (b *bench) shuffleLines(path string) {
+	b.Helper()
+	text, err := os.ReadFile(path)
+	b.must(err)
+	lines := slices.Collect(bytes.Lines(text))
+	rand.New(rand.NewPCG(1, 0)).Shuffle(len(lines), func(i, j int) { lines[i], lines[j] = lines[j], lines[i] })
+	b.must(os.WriteFile(path+shuffledSuffix, bytes.Join(lines, nil), 0o600))
 }
 
 func (b *bench) toolsOf(s *store) toolbox {
@@ -94,12 +121,13 @@ func (b *bench) toolsOf(s *store) toolbox {
 		database := "--dbname=postgres://bench@" + s.servers[0].address + "/postgres?sslmode=disable"
 		psql := func(sql string) []string { return b.postgresCommand("psql", database, "--no-psqlrc", "--command", sql) }
 		return toolbox{
-			keysTask:    {argv: psql("COPY (SELECT key FROM documents ORDER BY key) TO STDOUT"), stdout: keys},
-			exportTask:  {argv: psql("COPY (SELECT * FROM documents ORDER BY key) TO STDOUT"), stdout: export},
-			backupTask:  {argv: b.postgresCommand("pg_dump", database, "--format=custom", "--table=documents"), stdout: backup},
-			importTask:  {argv: psql("COPY documents FROM STDIN"), stdin: export},
-			restoreTask: {argv: b.postgresCommand("pg_restore", database, "--data-only"), stdin: backup},
-			deleteTask:  {argv: psql("DELETE FROM documents WHERE key LIKE '" + documentPrefix + "%'")},
+			keysTask:     {argv: psql("COPY (SELECT key FROM documents ORDER BY key) TO STDOUT"), stdout: keys},
+			exportTask:   {argv: psql("COPY (SELECT * FROM documents ORDER BY key) TO STDOUT"), stdout: export},
+			backupTask:   {argv: b.postgresCommand("pg_dump", database, "--format=custom", "--table=documents"), stdout: backup},
+			importTask:   {argv: psql("COPY documents FROM STDIN"), stdin: export},
+			shuffledTask: {argv: psql("COPY documents FROM STDIN"), stdin: export + shuffledSuffix},
+			restoreTask:  {argv: b.postgresCommand("pg_restore", database, "--data-only"), stdin: backup},
+			deleteTask:   {argv: psql("DELETE FROM documents WHERE key LIKE '" + documentPrefix + "%'")},
 		}
 	}
 
@@ -111,20 +139,26 @@ func (b *bench) toolsOf(s *store) toolbox {
 		return slices.Concat([]string{program}, args, []string{"--addr", s.Addresses[0]})
 	}
 	return toolbox{
-		keysTask:    {argv: dht("keys", documentPrefix), stdout: keys},
-		exportTask:  {argv: dht("export", documentPrefix), stdout: export},
-		backupTask:  {argv: dht("backup", backup)},
-		importTask:  {argv: dht("import", export)},
-		restoreTask: {argv: dht("restore", backup)},
-		deleteTask:  {argv: dht("delete", "--prefix", documentPrefix, "--yes")},
+		keysTask:     {argv: dht("keys", documentPrefix), stdout: keys},
+		exportTask:   {argv: dht("export", documentPrefix), stdout: export},
+		backupTask:   {argv: dht("backup", backup)},
+		importTask:   {argv: dht("import", export)},
+		shuffledTask: {argv: dht("import", export+shuffledSuffix)},
+		restoreTask:  {argv: dht("restore", backup)},
+		deleteTask:   {argv: dht("delete", "--prefix", documentPrefix, "--yes")},
 	}
 }
 
-// commandRow returns a row whose rounds each run the task's command once, whatever -time says.
+// commandRow returns a row whose rounds each run the task's command once, whatever -time says. The servers' CPU
+// time includes the compactions that follow the command.
 func (b *bench) commandRow(s *store, tools toolbox, t task) *row {
 	r := &row{name: s.Store, servers: s.servers, opsPerRequest: b.keys}
-	if before, ok := preparations[t]; ok {
-		r.prepare = func() { b.runCommand(tools[before]) }
+	before, writes := preparations[t]
+	if writes {
+		r.prepare = func() {
+			b.runCommand(tools[before])
+			b.awaitIdle(s.servers)
+		}
 	}
 
 	r.run = func(context.Context, time.Duration) (*loadgen.Result, error) {
@@ -132,9 +166,47 @@ func (b *bench) commandRow(s *store, tools toolbox, t task) *row {
 		r.clientCPU = b.runCommand(tools[t])
 		result := &loadgen.Result{Elapsed: time.Since(start)}
 		result.Reads.Add(result.Elapsed)
+		if writes {
+			b.awaitIdle(s.servers)
+		}
 		return result, nil
 	}
 	return r
+}
+
+// awaitIdle returns once the servers together use less than a quarter of a core.
+func (b *bench) awaitIdle(servers []server) {
+	const interval = 100 * time.Millisecond
+	for b.ctx.Err() == nil {
+		before := b.cpuTime(servers)
+		time.Sleep(interval)
+		if b.cpuTime(servers)-before < interval/4 {
+			return
+		}
+	}
+}
+
+// reportOtherClients prints the latency of a light load of reads and writes while a task runs, for our own stores.
+func (b *bench) reportOtherClients(stores []*store, tools map[*store]toolbox, t task) {
+	var rows []*row
+	for _, s := range stores {
+		if s.Store == postgresStore {
+			continue
+		}
+		clients := b.load(loadgen.Numbered("other/", 1000), 0.5, s.servers...)
+		clients.Connections = len(s.servers)
+
+		r := b.commandRow(s, tools[s], t)
+		r.opsPerRequest = 1
+		r.run = func(context.Context, time.Duration) (*loadgen.Result, error) {
+			return b.sampleDuring(clients, func() error {
+				b.runCommand(tools[s][t])
+				return nil
+			}).Result, nil
+		}
+		rows = append(rows, r)
+	}
+	b.report("Other clients meanwhile", rows...)
 }
 
 // checkDocuments fails unless the store has as many documents as it should after a task.
