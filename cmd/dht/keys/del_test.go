@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"pipelinedht/cmd/dht/cli"
@@ -93,4 +96,25 @@ func TestDelPrefixWithLiteralStarCanBeRepeated(t *testing.T) {
 	if got.Status != cli.ExitError || !strings.Contains(got.Stderr, "dht del --prefix certs/") {
 		t.Errorf("with a final star: got %+v, want an error that offers the prefix", got)
 	}
+}
+
+func TestDelPrefixFinishesAfterLostResponse(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "put", "a/1", "v").Expect(t, "put", cli.ExitOK, "")
+	var hasLost atomic.Bool
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address})
+	forward.ModifyResponse = func(resp *http.Response) error {
+		if resp.Request.URL.Query().Get("cursor") != "" && !hasLost.Swap(true) {
+			panic(http.ErrAbortHandler)
+		}
+		return nil
+	}
+	proxy := httptest.NewServer(forward)
+	defer proxy.Close()
+
+	got := dht.At(proxy.URL).Run(t, "", "del", "--prefix", "a/", "--yes", "--strict")
+	if got.Status != cli.ExitOK || !hasLost.Load() || strings.Contains(got.Stderr, "no key") {
+		t.Errorf("got %+v, want success, and no claim that there was no key", got)
+	}
+	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "")
 }

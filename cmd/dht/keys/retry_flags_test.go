@@ -112,7 +112,7 @@ func TestUnknownOutcomeAdvisesSameIdempotencyKey(t *testing.T) {
 func TestUnknownOutcomeAdvisesNoRetryWithoutIdempotencyKey(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	clitest.AwaitReady(t, n)
-	for _, line := range []string{"put k 1", "expire k 1h", "del --prefix k --yes", "del k"} {
+	for _, line := range []string{"put k 1", "expire k 1h", "del k"} {
 		got := losingFirstResponse(t, n, func() {}).Run(t, "", clitest.SplitArgs(line)...)
 		if got.Status != cli.ExitUnknownOutcome || !strings.HasSuffix(got.Stderr, "may have taken effect, or may still do so\n") {
 			t.Errorf("dht %s: got %+v, want an unknown outcome without advice", line, got)
