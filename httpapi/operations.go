@@ -82,6 +82,9 @@ func (s *Server) observe(r *http.Request, route, key string) *observation {
 	isOn := func(name string) bool { return query.Has(name) && !isOff(query.Get(name)) }
 	o.key = query.Get("prefix")
 	switch {
+	case verb == kv.VerbDelete:
+		o.verb = kv.VerbDeletePrefix
+		o.mayWait = true
 	case verb != kv.VerbGet && isOn(syntax.AtomicQuery):
 		o.verb = kv.VerbTransaction
 	case verb != kv.VerbGet:

@@ -3,6 +3,7 @@ package httpapi_test
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 
@@ -58,4 +59,15 @@ func TestDeletePrefixRejectsRequestsThatCouldDeleteOtherKeysThanMeant(t *testing
 
 	f.do(t, "DELETE", "/db?prefix=a/&"+cursor, "")
 	f.do(t, "DELETE", "/db?prefix=a/&"+cursor, "").expect(t, 200, `{"deleted":0}`+"\n")
+}
+
+func TestDeletePrefixIsLoggedAsWriteButNotTimed(t *testing.T) {
+	withObserved(t, kv.LogWrites, func(t *testing.T, o *observed) {
+		if got, want := o.linesOf(t, "DELETE /db?prefix=a/&cursor=", ""), "delete_prefix key=a/ result=ok"; got != want {
+			t.Errorf("logged %q, want %q", got, want)
+		}
+		if load := o.service.Operations()["write"]; load.Requests != 1 || slices.Max(load.Buckets) != 0 {
+			t.Errorf("got %+v, want one request, whose length says nothing about the latency of writes", load)
+		}
+	})
 }

@@ -17,6 +17,7 @@ const (
 	VerbPut
 	VerbAdd
 	VerbDelete
+	VerbDeletePrefix // one request of a delete by prefix
 	VerbRenew
 	VerbLock
 	VerbUnlock
@@ -45,20 +46,21 @@ var verbs = [numVerbs]struct {
 	name string
 	kind kind
 }{
-	VerbGet:         {"get", readKind},
-	VerbCheck:       {"check", readKind},
-	VerbPut:         {"put", writeKind},
-	VerbAdd:         {"add", writeKind},
-	VerbDelete:      {"delete", writeKind},
-	VerbRenew:       {"renew", writeKind},
-	VerbLock:        {"lock", writeKind},
-	VerbUnlock:      {"unlock", writeKind},
-	VerbRestore:     {"restore", writeKind},
-	VerbBatch:       {"batch", writeKind},
-	VerbTransaction: {"transaction", writeKind},
-	VerbList:        {"list", listKind},
-	VerbSnapshot:    {"snapshot", listKind},
-	VerbWatch:       {"watch", listKind},
+	VerbGet:          {"get", readKind},
+	VerbCheck:        {"check", readKind},
+	VerbPut:          {"put", writeKind},
+	VerbAdd:          {"add", writeKind},
+	VerbDelete:       {"delete", writeKind},
+	VerbDeletePrefix: {"delete_prefix", writeKind},
+	VerbRenew:        {"renew", writeKind},
+	VerbLock:         {"lock", writeKind},
+	VerbUnlock:       {"unlock", writeKind},
+	VerbRestore:      {"restore", writeKind},
+	VerbBatch:        {"batch", writeKind},
+	VerbTransaction:  {"transaction", writeKind},
+	VerbList:         {"list", listKind},
+	VerbSnapshot:     {"snapshot", listKind},
+	VerbWatch:        {"watch", listKind},
 }
 
 func (v Verb) String() string { return verbs[v].name }
@@ -80,7 +82,7 @@ func (r Result) String() string { return resultNames[r] }
 // Operation describes a finished single-key request, operation in a batch or transaction, or listing.
 type Operation struct {
 	Verb   Verb
-	Key    string // the key, or the prefix of a listing or watch
+	Key    string // the key, or the prefix of a listing, watch or delete by prefix
 	Result Result
 	Code   string        // protocol-specific result code, logged instead of Result if not empty
 	Took   time.Duration // in a transaction or batch, the duration of the whole transaction or group
