@@ -34,9 +34,8 @@ const (
 	// GiveAddresses runs dht join for the node at the address, with the addresses of the other members of its own cluster.
 	GiveAddresses Action = "give addresses"
 
-	Leave        Action = "dht leave"          // make the node that advises it standalone
-	LeaveAlone   Action = "dht leave --alone"  // like Leave, and let the node serve its keys
-	LeaveAndJoin Action = "leave and join"     // like Leave, and then join the node to its cluster again
+	LeaveAlone   Action = "dht leave --alone"  // let the node that advises it serve its keys on its own
+	LeaveAndJoin Action = "leave and join"     // make the node that advises it standalone, and join it to its cluster again
 	CancelLeave  Action = "dht leave --cancel" // cancel the leave of the named node
 
 	Forget           Action = "dht forget"             // remove the named nodes, which are lost for good

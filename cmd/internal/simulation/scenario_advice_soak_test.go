@@ -22,7 +22,7 @@ func TestAdviceAtRandom(t *testing.T) {
 	for _, w := range slices.DeleteFunc(worlds, func(w *world) bool { return !w.hasMishaps() }) {
 		t.Run(fmt.Sprint(w.seed), func(t *testing.T) {
 			note(t, "to run it again: go test -tags=soak ./cmd/internal/simulation -run AdviceAtRandom -seed=%d -mishaps=1 -count=5", w.seed)
-			runMishapsAlone(t, w)
+			harness.Must(t, runMishapsAlone(t, w))
 		})
 	}
 }

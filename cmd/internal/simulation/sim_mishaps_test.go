@@ -11,10 +11,11 @@ import (
 // A mishap leaves a cluster in a state that may not end by itself. Mishaps can lose keys by design, so they follow the
 // workloads and their checks. After each one, the operator follows the advice (sim_operator_test.go).
 
-// runMishaps lets the world's mishaps happen, one after another, to the healthy cluster of all machines.
-func runMishaps(w *world, m *machines) {
+// runMishaps lets the world's mishaps happen, one after another, to the healthy cluster of all machines. It returns the
+// first violation.
+func runMishaps(w *world, m *machines) error {
 	if !w.hasMishaps() {
-		return
+		return nil
 	}
 
 	o := newOperator(m, w.random("operator"))
@@ -28,15 +29,16 @@ func runMishaps(w *world, m *machines) {
 		{w.recovery, (*operator).loseMajority},
 		{w.movedNode, (*operator).moveNode},
 	} {
-		if mishap.happens {
+		if mishap.happens && o.violation == nil {
 			mishap.run(o, w)
 			o.repair()
 		}
 	}
+	return o.violation
 }
 
 // runMishapsAlone runs a world without its workloads and faults.
-func runMishapsAlone(t *testing.T, w *world) {
+func runMishapsAlone(t *testing.T, w *world) (violation error) {
 	note(t, "the world: %v", w)
 	defer reportHang(t.Name(), w)()
 
@@ -44,8 +46,9 @@ func runMishapsAlone(t *testing.T, w *world) {
 	dir := memoryDir(t)
 	runSeed(t, w.seed, func(c *cluster) {
 		m, _ := w.build(c, dir)
-		runMishaps(w, m)
+		violation = runMishaps(w, m)
 	})
+	return violation
 }
 
 func (w *world) hasMishaps() bool {
@@ -125,7 +128,7 @@ func (o *operator) joinAndFill(w *world) {
 	case isFullBefore:
 		time.Sleep(2 * longRunning)
 		if err := o.probe(member, false); err != nil {
-			o.fatalf("the cluster was full, and has let a joiner stall it: %v", err)
+			o.failf("the cluster was full, and has let a joiner stall it: %v", err)
 		}
 	case !o.awaitImport(member, joiner):
 	case w.fullCluster:
@@ -200,7 +203,9 @@ func (o *operator) loseMajority(*world) {
 		for len(o.names) < size {
 			o.startEmpty(o.addMachine())
 		}
-		o.repair()
+		if o.repair(); o.violation != nil {
+			return
+		}
 	}
 
 	n := o.c.node(o.names[0])

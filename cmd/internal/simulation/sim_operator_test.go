@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,6 +44,7 @@ type operator struct {
 	pending     []string            // the keys of a joiner, until the cluster is healthy again
 	hasConflict bool                // a joiner has written one of the cluster's keys
 	probes      int
+	violation   error // the first failed check, which ends the repair
 }
 
 const (
@@ -66,9 +68,9 @@ func (o *operator) logf(format string, args ...any) {
 	note(o.c.t, "%9.3f %s", time.Since(o.c.startedAt).Seconds(), fmt.Sprintf(format, args...))
 }
 
-func (o *operator) fatalf(format string, args ...any) {
-	o.c.t.Helper()
-	o.c.t.Fatalf("check of advice: "+format, args...)
+// failf records a violation, unless there is an earlier one.
+func (o *operator) failf(format string, args ...any) {
+	o.violation = cmp.Or(o.violation, fmt.Errorf(format, args...))
 }
 
 // repair follows the advice until the cluster is healthy, and then checks its keys.
@@ -76,19 +78,22 @@ func (o *operator) repair() {
 	failures := make(map[remedy.Action]int)
 	for deadline := time.Now().Add(operatorTimeout); ; {
 		time.Sleep(between(o.r, 4*time.Second, 10*time.Second))
-		o.checkSummaries()
+		if o.checkSummaries(); o.violation != nil {
+			return
+		}
 		unhealthy := o.checkHealthy()
 		if unhealthy == nil && o.meanwhile == nil {
 			break
 		}
 		if time.Now().After(deadline) {
-			o.fatalf("the advice has not led to a healthy cluster: %v", unhealthy)
+			o.failf("the advice has not led to a healthy cluster: %v", unhealthy)
+			return
 		}
 
 		step, err := o.takeStep()
 		if err != nil && err != errNotApplicable {
 			if failures[step.Action]++; failures[step.Action] > maxFailures {
-				o.fatalf("%q keeps being advised, and keeps failing: %v", step, err)
+				o.failf("%q keeps being advised, and keeps failing: %v", step, err)
 			}
 		}
 		if o.meanwhileAfter--; o.meanwhile != nil && (o.meanwhileAfter < 0 || unhealthy == nil) {
@@ -100,7 +105,7 @@ func (o *operator) repair() {
 	o.logf("healthy")
 	o.lost, o.replaced, o.pending = nil, nil, nil
 	if err := o.findWrongKeys(o.names[0]); err != nil {
-		o.fatalf("the cluster is healthy, but: %v", err)
+		o.failf("the cluster is healthy, but: %v", err)
 	}
 }
 
@@ -254,7 +259,7 @@ func (o *operator) checkSummaries() {
 			continue
 		}
 		if after := o.c.status(name); after.Summary == before.Summary && after.Version == before.Version {
-			o.fatalf("%s says %q, but: %v", name, before.Summary, err)
+			o.failf("%s says %q, but: %v", name, before.Summary, err)
 		}
 	}
 }
@@ -288,7 +293,7 @@ func (o *operator) take(adviser string, step remedy.Step) error {
 		return o.gainSpace(ctx, n, step)
 	case remedy.Join, remedy.JoinLosingData:
 		if step.Action == remedy.JoinLosingData && !o.hasConflict {
-			o.fatalf("%s advises %q, although no key was written on both sides", adviser, step)
+			o.failf("%s advises %q, although no key was written on both sides", adviser, step)
 		}
 		return o.join(o.nodeAt(step, 0, adviser), o.nodeAt(step, 1, ""), step.Action == remedy.JoinLosingData)
 	case remedy.GiveAddresses:
@@ -326,10 +331,10 @@ func (o *operator) take(adviser string, step remedy.Step) error {
 			return errNotApplicable
 		}
 		return n.AcceptLoss(ctx)
-	case remedy.Inspect, remedy.Stop, remedy.Leave, remedy.LeaveAlone, remedy.CancelLeave, remedy.LowerReplicas:
+	case remedy.Inspect, remedy.Stop, remedy.LeaveAlone, remedy.CancelLeave, remedy.LowerReplicas:
 		return errNotApplicable // all faults have ended, and the operator wants to keep every node and replica
 	}
-	o.fatalf("the operator cannot take the step %q", step.Action)
+	o.failf("the operator cannot take the step %q", step.Action)
 	return nil
 }
 
@@ -365,7 +370,7 @@ func (o *operator) gainSpace(ctx context.Context, n *Node, step remedy.Step) err
 	case step.Action == remedy.FindKeys:
 		_, err := n.Table().List(ctx, partition.Listing{Limit: 1, Bytes: 1 << 20, KeysOnly: true})
 		if err != nil && advises(o.c.status(n.Name()).Steps, remedy.FindKeys) {
-			o.fatalf("%s advises %q, which fails: %v", n.Name(), step, err)
+			o.failf("%s advises %q, which fails: %v", n.Name(), step, err)
 		}
 		return nil
 	case step.Action == remedy.DeleteKeys:
