@@ -38,6 +38,9 @@ func checkSurvivorsStayTogether(mbr *member.Member, c *remoteCluster) error {
 	if m.Recovery.IsWaiting() && len(c.Peers) > 1 { // the opposite join would be no better
 		return nil
 	}
+	if failpoint.On(failpoint.JoinRecovering) {
+		return nil
+	}
 
 	own := mbr.JoinRPC.Address
 	return conflictf("this node would leave most of the surviving keys behind on the other nodes of its cluster; "+
