@@ -9,7 +9,6 @@ import (
 	"net/url"
 
 	"pipelinedht/httpapi/errcode"
-	"pipelinedht/httpapi/internal/syntax"
 )
 
 var (
@@ -70,8 +69,14 @@ func (s session) deleteMany(ctx context.Context, selection string, progress func
 	return deleted, nil
 }
 
-func (s session) deleteStep(ctx context.Context, request call) (syntax.DeleteProgress, error) {
-	step := syntax.DeleteProgress{Deleted: -1} // other JSON must not pass for the last response
+// deleteProgress is the response to one request of a delete by prefix.
+type deleteProgress struct {
+	Deleted int    `json:"deleted"`
+	Cursor  string `json:"cursor"` // empty in the last response
+}
+
+func (s session) deleteStep(ctx context.Context, request call) (deleteProgress, error) {
+	step := deleteProgress{Deleted: -1} // other JSON must not pass for the last response
 	body, _, err := s.fetch(ctx, request)
 	if err != nil {
 		return step, err
