@@ -49,7 +49,8 @@ func TestWatchesResetAfterRestoredImagesButNotAfterRollingRestarts(t *testing.T)
 type histories struct {
 	*machines
 	r       *rand.Rand
-	created int // keys so far; none is reused after its delete
+	mirror  *harness.Mirror // follows the manual's rules over plain HTTP
+	created int             // keys so far; none is reused after its delete
 
 	mu       sync.Mutex
 	model    map[string]*watchedKey // of the present history
@@ -68,8 +69,15 @@ func startHistories(m *machines, r *rand.Rand) *histories {
 	if len(m.names) > 1 {
 		m.formCluster(m.names...)
 	}
-	h := &histories{machines: m, r: r, model: make(map[string]*watchedKey)}
+	h := &histories{machines: m, r: r, mirror: harness.NewMirror(watchedPrefix), model: make(map[string]*watchedKey)}
 	h.write()
+
+	m.c.tasks.Go(func() {
+		for i := 0; m.c.ctx.Err() == nil; i++ {
+			_ = h.mirror.Follow(m.c.ctx, m.c.client(m.names[i%len(m.names)])) // nodes are often down
+			time.Sleep(time.Second)
+		}
+	})
 
 	// Each watcher reaches only one node, so that every node has to judge a checkpoint.
 	for _, name := range slices.Repeat(m.names, 2) {
@@ -175,7 +183,7 @@ func (h *histories) list() (records []harness.Record) {
 	return records
 }
 
-// awaitAgreement applies the oracle to each watcher's events in the present history.
+// awaitAgreement applies the oracle to each watcher's events in the present history, and compares the mirror with a listing.
 func (h *histories) awaitAgreement() {
 	for _, w := range h.watchers {
 		w.isAway.Store(false)
@@ -191,6 +199,7 @@ func (h *histories) awaitAgreement() {
 			h.c.t.Fatalf("%s: %v", w.name, err)
 		}
 	}
+	harness.Must(h.c.t, harness.PollEvery(time.Second, 2*time.Minute, func() error { return h.mirror.Compare(h.c.client(h.names[0])) }))
 }
 
 // keepSomeAway makes one watcher of each node stay away once it is disconnected, until awaitAgreement.
