@@ -89,6 +89,9 @@ func TestImportThatFillsClusterEndsWithSpaceOrWithoutJoiner(t *testing.T) {
 				time.Sleep(time.Minute)
 				c.net.slow(0)
 				errIs(t, c.tryList("a"), partition.ErrUnavailable)
+				s := c.status("a")
+				expectWords(t, s.Summary, "requests for missing keys wait or fail")
+				expectWords(t, s.Reasons, "joiner has joined, but its import waits for space", "delete keys by name", "add an empty node")
 				c.del("a", "present")
 
 				remedy(c, disks)
