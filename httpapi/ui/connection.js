@@ -1,6 +1,7 @@
 "use strict"
-// This file has the connection to the node that the page came from. It sends requests with the user's token,
-// and handles requests without an answer.
+// This file has the connection to the address that the page came from, and the user's token. Writes, watches and
+// downloads go through the JavaScript client, which is the global dht. The function ask makes the reads that the client
+// does not offer.
 
 const byID = id => document.getElementById(id)
 
@@ -19,21 +20,33 @@ function setText(where, text) {
 
 const sleep = milliseconds => new Promise(resolve => setTimeout(resolve, milliseconds))
 
-// NoAnswer means that the node did not answer. So it is unknown whether the node has carried out the request.
+/**
+ * notify adds a line to the top of the window, for an outcome whose view the user may have left or scrolled away from.
+ * @param {string} text
+ * @returns {HTMLElement} the element that has the text
+ */
+function notify(text) {
+	const words = element("span", {}, text)
+	const line = element("p", {}, words, element("button", {onclick: () => line.remove()}, "Close"))
+	byID("notices").append(line)
+	return words
+}
+
+// NoAnswer means that a read has got no usable response. Its message is a sentence for the user, without the full stop.
 class NoAnswer extends Error {}
 
 // answered returns the result of a promise of the browser. It throws NoAnswer if the connection breaks, or if
 // the answer takes too long, also in the middle of an answer.
-const answered = promise => promise.catch(error => { throw new NoAnswer(error.message) })
+const answered = promise => promise.catch(() => { throw new NoAnswer("No response") })
 
-// quietly waits for a promise whose result the user has not asked for. It does not matter if no answer comes.
-const quietly = promise => promise.catch(error => { if (!(error instanceof NoAnswer)) throw error })
-
-// If a click gets no answer, the user must see this.
-addEventListener("unhandledrejection", event => {
-	if (!(event.reason instanceof NoAnswer)) return
-	event.preventDefault()
-	alert("The node does not answer. Try again.")
+/**
+ * reasonOfFailure waits for a read, and turns its NoAnswer into a text.
+ * @param {Promise<string | void>} read
+ * @returns {Promise<string | void>}
+ */
+const reasonOfFailure = read => read.catch(error => {
+	if (!(error instanceof NoAnswer)) throw error
+	return error.message
 })
 
 // pathOf returns the path of a key, which is percent-encoded. Paths are relative to the page, because a proxy
@@ -49,23 +62,54 @@ function pathOf(key) {
 	})
 }
 
+/**
+ * clientKey converts a percent-encoded key for the client, which has U+DC80 to U+DCFF for bytes that are not UTF-8.
+ * @param {string} key
+ * @returns {string}
+ */
+const clientKey = key => key.replace(/%(..)/g, (_, hex) => String.fromCharCode(parseInt(hex, 16) + (hex < "80" ? 0 : 0xdc00)))
+
+/**
+ * pageKey does the reverse.
+ * @param {string} key
+ * @returns {string}
+ */
+const pageKey = key => key.replace(/([\udc80-\udcff])|[^]/gu, (character, byte) =>
+	byte ? "%" + (byte.charCodeAt(0) - 0xdc00).toString(16).toUpperCase() : encodeURIComponent(character))
+
 // isWhole reports whether a text can be sent. A browser would replace half of a character, as some programs
 // leave it behind when they cut a text.
-const isWhole = text => !/\p{Surrogate}/u.test(text)
+const isWhole = text => text.isWellFormed()
 
-// ask is fetch with the user's token. If the node needs another token, ask waits until the user has entered
-// it. With a signal, the answer may take any time.
-async function ask(path, {seconds = 8, signal, headers, ...request} = {}) {
-	for (;;) {
-		const token = sessionStorage.getItem("token")
-		// Without X-Requested-With, the browser would ask for the token in its own window.
-		const all = {"X-Requested-With": "fetch", ...headers}
-		if (token) all.Authorization = "Bearer " + token
-		const until = signal ?? AbortSignal.timeout(seconds * 1000)
-		const response = await answered(fetch(path, {...request, headers: all, cache: "no-store", signal: until}))
-		if (response.status >= 500 && isFromProxy(response)) throw new NoAnswer(`a proxy answers ${response.status}`)
-		if (response.status !== 401) return response
-		await newToken(token)
+// Without X-Requested-With, the browser would ask for the token in its own window, also for the client's requests.
+const plainFetch = fetch
+globalThis.fetch = (url, options) => plainFetch(url, {...options, headers: [...new Headers(options?.headers), ["X-Requested-With", "fetch"]]})
+
+const timeout = 8 // seconds
+
+// session ends the reads of one token. It stays aborted from the token's refusal until the user enters another one.
+let session = new AbortController()
+const isLockedOut = () => session.signal.aborted
+
+/**
+ * newTable returns a client for one action. It keeps the token of this moment, so no retry uses a later one.
+ * @param {number} seconds
+ */
+const newTable = (seconds = timeout) =>
+	new dht.Table(new URL(".", location.origin + location.pathname), {token: sessionStorage.getItem("token") ?? "", timeout: seconds})
+
+// ask reads with the user's token. With a signal, the answer may take any time.
+async function ask(path, {seconds = timeout, signal, headers, method} = {}) {
+	const token = sessionStorage.getItem("token")
+	const request = {
+		method, headers: {...headers, ...token && {Authorization: "Bearer " + token}}, cache: "no-store",
+		signal: AbortSignal.any([session.signal, signal ?? AbortSignal.timeout(seconds * 1000)]),
+	}
+	for (let attempt = 1; ; attempt++) {
+		const response = await answered(fetch(path, request))
+		if (response.status === 401 && token) throw lockOut()
+		if (response.status < 500 || !isFromProxy(response)) return response
+		if (attempt === 3) throw new NoAnswer(await refusal(response)) // the proxy's next node may be alive
 	}
 }
 
@@ -80,8 +124,33 @@ function isFromProxy(response) {
 
 // refusal returns the node's reason for a request that it did not carry out.
 async function refusal(response) {
-	if (isFromProxy(response)) return `A proxy in front of the node answers ${response.status} ${response.statusText}`.trim()
-	return withoutHealth((await answered(response.text())).trim() || `The node answers ${response.status}`)
+	const {status, headers} = response
+	return explain(status, headers.get("DHT-Error"), isFromProxy(response) ? "" : (await answered(response.text())).trim())
+}
+
+/**
+ * failureOf returns the reason in an error of the client, without the request and the outcome.
+ * @param {Error} error
+ * @returns {string}
+ */
+function failureOf(error) {
+	if (!(error instanceof dht.TableError)) return error.message // the client has refused an argument
+	if (error.status === 401 && error.code !== "no_token") return "The node does not know the token"
+	return explain(error.status, error.code, error.message.replace(/^.*? at https?:\S+: | \(status \d+\).*$/g, ""))
+}
+
+/**
+ * explain words an error for the console.
+ * @param {number} status 0 if no response came
+ * @param {string | null} code the node's name for the error
+ * @param {string} text
+ * @returns {string}
+ */
+function explain(status, code, text) {
+	if (!code) return status ? `No response from a node: a proxy answers ${status}` : "No response"
+	if (code !== "no_token") return withoutHealth(text || `The node answers ${status}`)
+	byID("token").hidden = false
+	return text.replace(/^.*: this needs /, "Click Token to sign in: this needs ")
 }
 
 // withoutHealth shortens a reason that the health above it gives in full.
@@ -91,21 +160,24 @@ function withoutHealth(reason) {
 }
 
 const tokenDialog = byID("ask-token")
-let waiting = [] // functions to call when the user has entered a token
 
-// newToken returns when there is a new token in place of the refused one.
-function newToken(refused) {
-	if (sessionStorage.getItem("token") !== refused) return
-	setText(byID("why-token"), refused ? "This node does not know that token." : "This node requires a token.")
-	byID("token").hidden = false
-	if (!tokenDialog.open) tokenDialog.showModal()
-	const entered = new Promise(resolve => waiting.push(resolve))
-	if (waiting.length === 1) clearPage()
-	return entered
+/**
+ * lockOut clears the page, and asks for a token. Nothing is read until the user has entered one.
+ * @returns {NoAnswer} for the read that was refused
+ */
+function lockOut() {
+	if (!isLockedOut()) {
+		setText(byID("why-token"), sessionStorage.getItem("token") ? "This node does not know that token." : "This node requires a token.")
+		byID("token").hidden = false
+		if (!tokenDialog.open) tokenDialog.showModal()
+		clearPage()
+	}
+	return new NoAnswer("The page needs a token")
 }
 
-/** clearPage removes what the page has read with a token that is refused or replaced. An unsaved edit stays. */
+/** clearPage ends the session, and removes what the page has read in it. An unsaved edit stays. */
 function clearPage() {
+	session.abort()
 	clearStatus()
 	clearKeys()
 }
@@ -117,12 +189,14 @@ tokenDialog.querySelector("form").onsubmit = event => {
 		setText(byID("why-token"), "Invalid token: a token has only letters and digits.")
 		return
 	}
+	clearPage() // the new token may have more rights, or fewer
 	sessionStorage.setItem("token", token.value.trim())
+	sessionStorage.signIn ??= Math.random() // see forgetEarlierUser
 	token.value = ""
 	byID("sign-out").hidden = false
-	for (const goOn of waiting.splice(0)) goOn()
-	clearPage()
-	reload(location.hash) // the new token may have more rights, or fewer
+	session = new AbortController()
+	showView()
+	checkHealth()
 }
 
 byID("keep-token").onclick = () => {
@@ -133,7 +207,7 @@ byID("keep-token").onclick = () => {
 // The button opens the dialog again, to enter another token, or after the dialog was closed.
 byID("token").hidden = byID("sign-out").hidden = !sessionStorage.getItem("token")
 byID("token").onclick = () => {
-	if (waiting.length === 0) setText(byID("why-token"), "Use another token.")
+	if (!isLockedOut()) setText(byID("why-token"), "Use another token.")
 	tokenDialog.showModal()
 }
 
@@ -141,8 +215,18 @@ byID("token").onclick = () => {
 byID("sign-out").onclick = () => {
 	if (!mayDiscardEdit()) return
 	editor.hidden = true
-	sessionStorage.removeItem("token")
+	sessionStorage.clear()
 	location.replace(location.pathname)
 }
 
-const consoleOf = node => `${location.protocol}//${node.address}/ui`
+/**
+ * forgetEarlierUser blanks the present entry of the tab's history if it was made before a sign-out, because its URL can
+ * name a key. A page cannot delete such entries, so each one records its sign-in.
+ */
+function forgetEarlierUser() {
+	const {signIn = null} = sessionStorage
+	history.replaceState(signIn, "", history.state && history.state !== signIn ? location.pathname : location.href)
+}
+
+// A proxy may terminate TLS, so the scheme of this page need not be that of the nodes.
+const consoleOf = node => `${document.documentElement.dataset.nodeScheme}://${node.address}/ui`

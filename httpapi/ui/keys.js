@@ -11,9 +11,9 @@ let above = "" // the prefix that the way up leads to
 let maxRows = 0 // how many of them the list shows
 let maxRequests = 0 // how many pages a listing may read
 let opened = null // the key whose value is shown; "" for a new key; null for none
-let unanswered = false // the node did not answer the request for the present view
-let isValueStale = false // the opened key must be read again, unless the user is editing it
 let inPrefixField = "" // the prefix that the text in the field Prefix stands for
+let filledPrefix = "" // the prefix that the page last put into that field, before the user typed
+let viewedEntry = "" // the key of the history entry whose view is shown
 
 const browse = byID("browse"), list = byID("list")
 const rowsPerStep = 200, requestsPerStep = 10 // at first, and for each "Show more"
@@ -27,8 +27,9 @@ function keyOf(text, base64) {
 }
 
 // readable returns a key for people. Characters that are invisible, or change the direction of the text, stay
-// percent-encoded. So do all spaces but a single one between two words.
+// percent-encoded. So do all spaces but a single one between two words, and a % that could be taken for such a code.
 function readable(key) {
+	key = key.replace(/%25(?=[0189A-F][0-9A-F]|2[05]|7F)/g, "%2525")
 	let text
 	try {
 		text = decodeURIComponent(key)
@@ -52,72 +53,66 @@ function typedKey(text, prefix) {
 }
 
 async function showView() {
+	forgetEarlierUser()
 	const [view, prefix = "", key = null] = location.hash.slice(1).split("/").map(canonicalKey)
+	if (view === "keys" && key !== opened && !mayDiscardEdit()) return navigation.traverseTo(viewedEntry)
+	viewedEntry = navigation.currentEntry.key
 	byID("all-nodes").hidden = view === "keys"
 	byID("keys").hidden = view !== "keys"
 	for (const link of document.querySelectorAll("nav a")) {
 		link.ariaCurrent = link.hash.startsWith("#" + (view || "nodes")) ? "page" : null
 	}
-	if (view !== "keys") return followKeys()
-	if (key !== opened && !mayDiscardEdit()) return history.back()
+	if (view !== "keys") return
+
 	byID("to-keys").href = location.hash // so that a look at the nodes loses nothing
-	document.body.ariaBusy = "true"
+	byID("new").href = linkTo(prefix, "")
+	byID("back").href = linkTo(prefix)
+	const mustList = prefix !== listed || prefix !== viewed
 	viewed = prefix
 	if (prefix !== inPrefixField) {
 		clearTimeout(typing)
-		inPrefixField = prefix
+		inPrefixField = filledPrefix = prefix
 		browse.prefix.value = readable(prefix)
 	}
-	try {
-		const last = listed, isInList = list.contains(document.activeElement)
-		if (prefix !== listed) await listKeys(prefix)
-		if (prefix !== viewed || prefix !== listed) return // a later call shows another view
-		const before = list.querySelector("[aria-current]")
-		markOpened(key)
-		const mustOpen = key !== opened || isValueStale && !isEdited()
-		isValueStale = false
-		if (mustOpen) await openKey(key)
-		if (key === null && document.activeElement !== browse.prefix) (before ?? (isInList && last !== prefix ? linkIn(last) : null))?.focus()
-	} catch (error) {
-		if (!(error instanceof NoAnswer)) throw error
-		unanswered = true
-	}
+
+	const last = listed, isInList = list.contains(document.activeElement), before = list.querySelector("[aria-current]")
+	if (mustList) byID("delete-all").hidden = true
+	markOpened(key)
+	document.body.ariaBusy = "true"
+	await Promise.all([mustList && listRefresher.restart(), key !== opened && openKey(key)])
+	if (prefix !== viewed || key !== opened) return // a later call shows another view
 	document.body.ariaBusy = null
-	followKeys()
+	if (key === null && document.activeElement !== browse.prefix) {
+		(before?.isConnected ? before : isInList && last !== prefix ? linkIn(last) : null)?.focus()
+	}
 }
 
 // linkIn returns the link to go on with in a new list: the folder that the user came from, or the first one.
 const linkIn = last => Array.from(list.querySelectorAll("a")).find(link => link.hash === linkTo(last)) ?? list.querySelector("a")
 
-// reload shows a view, and reads all its data again.
-function reload(hash) {
-	unanswered = false
-	listed = null
-	isValueStale = true
-	if (location.hash === hash) showView()
-	else location.hash = hash
-}
-
 /** clearKeys removes the list and the value from the page, and ends the feed. An unsaved edit stays. */
 function clearKeys() {
 	listed = null
 	listings++
-	followKeys()
+	closeFeeds()
 	replaceRows([])
 	sizes.close()
 	for (const id of ["total", "listed"]) setText(byID(id), "")
 	byID("more").hidden = byID("delete-all").hidden = true
 	clearValue()
 	if (!isEdited()) openKey(null)
+	document.body.ariaBusy = null
 }
 
 // readList reads a page of a list, and more pages until there are enough records or the list ends.
 async function readList(page, enough) {
 	const lines = []
 	do {
-		const response = await ask(page, {headers: {Accept: "application/x-ndjson"}, seconds: 30})
+		const response = await ask(page, {headers: {Accept: "application/x-ndjson", Prefer: "length=last-line"}, seconds: 30})
 		if (!response.ok) return {refused: await refusal(response), lines: []}
 		lines.push(...(await answered(response.text())).split("\n").filter(Boolean))
+		// A proxy may pass a broken response on as a short one.
+		if (response.headers.get("DHT-Length") === "last-line" && !/^{"length":\d+}$/.test(lines.pop())) throw new NoAnswer("The response was cut off")
 		const next = response.headers.get("Link")?.match(/<(.+)>; rel="next"/)?.[1]
 		page = next && new URL(next, response.url)
 	} while (page && lines.length < enough)
@@ -133,8 +128,8 @@ function entryOf(line) {
 // listKeys lists the keys with a prefix. If they are listed already, it only changes what is different. If the
 // user opens another prefix meanwhile, it changes nothing.
 async function listKeys(prefix) {
-	const isRenewal = prefix === listed, asked = isRenewal ? listings : ++listings
-	const isOutdated = () => asked !== listings || prefix !== (isRenewal ? listed : viewed) // the user has opened another view
+	const isRenewal = prefix === listed, asked = ++listings
+	const isOutdated = () => asked !== listings
 	const readPage = async url => {
 		if (isOutdated()) return {entries: []}
 		const {refused, lines, next} = await readList(url, 0)
@@ -144,33 +139,23 @@ async function listKeys(prefix) {
 	found.folders = await compactFolders(found.folders, isRenewal ? level.folders : new Set(), delimiters(), readPage)
 	const branch = isRenewal ? above : await branchAbove(prefix, delimiters(), readPage)
 	if (isOutdated()) return
-	countSoon(!isRenewal)
 	listed = prefix
 	level = found
 	above = branch
 	if (!isRenewal) [maxRows, maxRequests] = [rowsPerStep, requestsPerStep]
 	drawList()
-	if (!isRenewal) sizes.follow(prefix, delimiters())
-	byID("new").href = linkTo(prefix, "")
-	byID("back").href = linkTo(prefix)
 	byID("delete-all").hidden = !prefix || levelSize() === 0
+	if (isRenewal) return
+	sizes.follow(prefix, delimiters())
+	setText(byID("total"), "")
+	if (!found.refused) countRefresher.restart()
 }
-
-// countSoon counts the keys of a folder that the user has opened, and then at most every 10 seconds.
-function countSoon(isOpened = false) {
-	if (isOpened) counting = clearTimeout(counting)
-	counting ??= setTimeout(() => {
-		counting = undefined
-		if (listed !== null) quietly(countKeys(listed))
-	}, isOpened ? 0 : 10000)
-}
-
-let counting // timer
 
 // countKeys shows how many keys have a prefix. If there are many, it counts them in some partitions only,
 // because keys are spread evenly.
 async function countKeys(prefix) {
-	const most = 5000, {lines, next} = await readList(`db?prefix=${prefix}&limit=${most}`, most)
+	const most = 5000, {refused, lines, next} = await readList(`db?prefix=${prefix}&limit=${most}`, most)
+	if (refused) return refused
 	const text = next ? `about ${count(await estimateKeys(prefix), "key")}` : lines.length > 0 ? count(lines.length, "key") : ""
 	if (prefix === listed) setText(byID("total"), text)
 }
@@ -189,18 +174,17 @@ async function estimateKeys(prefix) {
 	return Number((keys * partitions / counted).toPrecision(2))
 }
 
-const sizes = new SizesView(byID("sizes"), byID("show-sizes"), {ask, refusal, element, keyOf, readable, linkTo, inBytes, count})
+const sizes = new SizesView(byID("sizes"), byID("show-sizes"), {ask, refusal, element, keyOf, readable, linkTo, inBytes, count, ageOf})
 byID("show-sizes").onclick = () => sizes.toggle(viewed, delimiters())
 
 const levelSize = () => level.folders.size + level.keys.length
 
 byID("more").onclick = async () => {
-	if (listed === null) return // another list is on its way
+	if (listed !== viewed) return // another list is on its way
 	maxRows = Math.min(maxRows, levelSize()) + rowsPerStep
 	if (level.isComplete || maxRows <= levelSize()) return drawList()
 	maxRequests = level.requests + requestsPerStep
-	listings++ // a renewal under way would not have these pages
-	await listKeys(listed)
+	await listRefresher.load()
 }
 
 // drawList shows the folders, and then the keys.
@@ -233,7 +217,7 @@ function describeLevel() {
 
 const previewLength = 200 // characters; more than the widest column shows
 const metadata = new MetadataLoader(
-	(key, method) => quietly(ask(pathOf(key), {method, headers: {Prefer: "handling=strict"}})),
+	(key, method) => ask(pathOf(key), {method, headers: {Prefer: "handling=strict"}}).catch(() => undefined),
 	(row, size, type, bytes) => {
 		const text = bytes && textOf({bytes, whole: true})
 		setText(row.querySelector(".preview"), text?.replace(/\s+/g, " ").slice(0, previewLength) ?? "")
@@ -286,7 +270,19 @@ function countDown(cell, expiry) {
 	return cell
 }
 
-setInterval(() => document.querySelectorAll("[data-expiry]").forEach(cell => countDown(cell, cell.dataset.expiry)), 1000)
+/**
+ * ageOf returns an element that shows a time, and keeps its age current.
+ * @param {Date} time
+ * @returns {HTMLElement}
+ */
+function ageOf(time) {
+	return element("time", {dateTime: time.toISOString()}, withAge(time))
+}
+
+setInterval(() => {
+	for (const cell of document.querySelectorAll("[data-expiry]")) countDown(cell, cell.dataset.expiry)
+	for (const age of document.querySelectorAll("time")) setText(age, withAge(new Date(age.dateTime)))
+}, 1000)
 
 function markOpened(key) {
 	for (const link of list.querySelectorAll(".key")) {
@@ -299,9 +295,10 @@ function filter() {
 	clearTimeout(typing)
 	const text = browse.prefix.value
 	if (!isWhole(text)) return setText(byID("listed"), "The text is not valid Unicode: type it again.")
-	inPrefixField = typedKey(text, inPrefixField)
+	inPrefixField = typedKey(text, filledPrefix)
 	const hash = linkTo(inPrefixField, opened)
 	listed = null // the delimiter may be another one
+	byID("delete-all").hidden = true
 	if (location.hash === hash) showView()
 	else location.replace(hash) // the back button leads to the last folder, and not to each letter
 }
@@ -325,40 +322,28 @@ browse.closest("section").onkeydown = event => {
 	stops[at + step]?.focus()
 }
 
-// The button deletes the keys that were there when it counted them. The pages of the list are the batches that
-// delete them.
-byID("delete-all").onclick = async event => {
-	const prefix = listed, pages = [], say = text => setText(byID("listed"), text), button = event.target
-	let page = `db?prefix=${prefix}&limit=10000`, keys = 0
+byID("delete-all").onclick = async ({target: button}) => {
+	const prefix = listed, table = newTable(60)
+	if (!prefix || prefix !== viewed) return // another list is on its way
+	const name = readable(prefix), notice = notify(`Counting the keys that begin with ${name}…`)
 	button.disabled = true
 	try {
-		while (page && prefix === listed) {
-			const {refused, lines, next} = await readList(page, 1)
-			if (refused) return say(refused)
-			pages.push(lines.join("\n"))
-			keys += lines.length
-			page = next
-			if (page) say(`${count(keys, "key")} so far…`)
-		}
-		if (prefix !== listed) return // the user has gone on
-		say("")
-		if (!confirm(`Delete ${count(keys, "key")} that begin${keys === 1 ? "s" : ""} with ${readable(prefix)}? This cannot be undone.`)) return
-		const failed = []
-		for (const body of pages) failed.push(...await deleteKeys(body))
-		if (failed.length === 0) return reload(linkTo(above))
-		await listKeys(prefix)
-		say(`Not deleted: ${count(failed.length, "key")}. ${failed[0]}`)
+		const keys = await table.count(clientKey(prefix), {signal: session.signal})
+		const isConfirmed = prefix === viewed && confirm(`Delete ${count(keys, "key")} that begin${keys === 1 ? "s" : ""} with ${name}? This cannot be undone.`)
+		if (!isConfirmed) return
+
+		const progress = deleted => setText(notice, `Deleting the keys that begin with ${name}: ${inFigures(deleted)} so far…`)
+		progress(0)
+		const deleted = await table.deletePrefix(clientKey(prefix), {progress})
+		notify(`Deleted ${count(deleted, "key")} that began with ${name}.`)
+		if (prefix === listed && !isEdited()) location.hash = linkTo(above)
+	} catch (error) {
+		const outcome = error instanceof dht.Unknown ? "Some may have been deleted." : "Nothing was deleted."
+		notify(`Could not delete the keys that begin with ${name}. ${failureOf(error)}. ${outcome}`)
 	} finally {
+		notice.parentElement.remove()
 		button.disabled = false
 	}
-}
-
-// deleteKeys deletes the keys of some records. It returns the reasons for those that it could not delete.
-async function deleteKeys(body) {
-	const headers = {"Content-Type": "application/x-ndjson", Prefer: "return=minimal"}
-	const response = await ask("db?op=delete", {method: "POST", headers, body, seconds: 600})
-	if (!response.ok) return [await refusal(response)]
-	return (await answered(response.text())).split("\n").filter(Boolean).map(line => JSON.parse(line).detail)
 }
 
 addEventListener("hashchange", showView)

@@ -7,19 +7,19 @@
  * @property {string} key
  * @property {string} version the key's version, as the listing has it
  * @property {string} [loaded] the version that the row had at its last successful request
- * @property {number} requests
+ * @property {number} failures of the requests since the last success
  * @property {number} notBefore the earliest time of the next request, by performance.now
  */
 
 /**
  * declaredSize returns a value's size in bytes, or undefined if the response headers do not give it. A compressing proxy
- * drops Content-Length, or replaces it with the compressed size.
+ * drops Content-Length, or replaces it with the compressed size, and nodes of 0.31.0 send no DHT-Length.
  * @param {Headers} headers
  * @returns {number | undefined}
  */
 function declaredSize(headers) {
-	const length = headers.get("Content-Length")
-	return length === null || headers.has("Content-Encoding") ? undefined : Number(length)
+	const length = headers.get("DHT-Length") ?? (headers.has("Content-Encoding") ? null : headers.get("Content-Length"))
+	return length === null ? undefined : Number(length)
 }
 
 class MetadataLoader {
@@ -27,7 +27,7 @@ class MetadataLoader {
 	static #parallel = 3
 	// To answer a HEAD, a node fetches the whole value from its primary. So large values slow the requests down.
 	static #bytesPerMillisecond = 32e3
-	// A key that keeps changing, or whose request fails, is requested with exponential backoff, in milliseconds.
+	// A failed request is repeated with exponential backoff, in milliseconds.
 	static #minBackoff = 250
 	static #maxBackoff = 10e3
 	static #maxValueBytes = 16 * 1024
@@ -58,7 +58,8 @@ class MetadataLoader {
 	}
 
 	/**
-	 * track loads a row's metadata once it is on the screen, and again after its version has changed.
+	 * track loads a row's metadata once it is on the screen, and again after its version has changed. Until then the
+	 * row has the class "outdated".
 	 * @param {Element} row
 	 * @param {string} key
 	 * @param {string} version
@@ -66,7 +67,8 @@ class MetadataLoader {
 	track(row, key, version) {
 		const known = this.#rows.get(row)
 		if (known) known.version = version
-		else this.#rows.set(row, {key, version, requests: 0, notBefore: 0})
+		else this.#rows.set(row, {key, version, failures: 0, notBefore: 0})
+		row.classList.toggle("outdated", known?.loaded !== version)
 		this.#observer.observe(row)
 		if (this.#visible.has(row)) this.#loadVisible()
 	}
@@ -106,12 +108,17 @@ class MetadataLoader {
 	 */
 	async #load(row, known) {
 		const {key, version} = known, response = await this.#request(key, "HEAD")
-		known.notBefore = performance.now() + Math.min(MetadataLoader.#maxBackoff, MetadataLoader.#minBackoff * 2 ** known.requests++)
-		if (!response?.ok) return 0
-		const size = declaredSize(response.headers)
+		const size = response?.ok ? declaredSize(response.headers) : undefined
 		const isSmall = size !== undefined && size <= MetadataLoader.#maxValueBytes
 		const value = isSmall ? await this.#readValue(key) : undefined
-		if (value || !isSmall) known.loaded = version
+		if (!response?.ok || isSmall && !value) {
+			known.notBefore = performance.now() + Math.min(MetadataLoader.#maxBackoff, MetadataLoader.#minBackoff * 2 ** known.failures++)
+			return 0
+		}
+
+		known.loaded = version
+		known.failures = 0
+		row.classList.remove("outdated")
 		this.#show(row, size, response.headers.get("Content-Type") ?? "", value)
 		return size ?? 0
 	}
@@ -123,6 +130,7 @@ class MetadataLoader {
 	async #readValue(key) {
 		const response = await this.#request(key, "GET")
 		if (!response?.ok) return undefined
-		return response.arrayBuffer().then(buffer => new Uint8Array(buffer), () => undefined)
+		const value = await response.bytes().catch(() => undefined)
+		return value?.length === declaredSize(response.headers) ? value : undefined
 	}
 }

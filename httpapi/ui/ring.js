@@ -21,17 +21,24 @@ let pointed = null // the node whose part of the ring is below the pointer
 
 // loadRing loads the ring if the status has changed, and every time if the token does not give the right to the
 // status. The ring's ETag is no help, because without a quorum nodes go down while the version stays the same.
+// If there is no ring, it returns the reason.
 async function loadRing(now) {
-	if (now && now === ringOf) return
+	if (now && now === ringOf) return ""
 	const response = await ask("dht/ring")
-	if (!response.ok) return // there is no ring yet
+	if (response.status === 401) throw lockOut()
+	if (!response.ok) {
+		ring = ringOf = null
+		return refusal(response)
+	}
 	const text = await answered(response.text())
-	if (text === ringOf) return
+	if (text === ringOf) return ""
 	ring = JSON.parse(text)
-	ringOf = now ?? text
+	// Behind a proxy, the ring may come from another node than the status.
+	ringOf = now && ring.cluster === status?.cluster && ring.version >= status.version ? now : text
 	ring.peers.sort((a, b) => a.name.localeCompare(b.name, "en", {numeric: true}))
 	copies = sortCopies()
 	drawRing()
+	return ""
 }
 
 const isAway = peer => peer.state === "down" || peer.state === "replaced" || peer.silent === true
@@ -105,7 +112,7 @@ function drawRing() {
 		...ring.peers.map((_, node) => shape("path", {class: "shade", d: wedge(node, size)})),
 		...ring.peers.map((peer, node) => isAway(peer) ? downMark(node, size) : shortArc(peer, node, size)),
 		shape("path", {class: "marked", d: paths.marked}),
-		...ring.peers.map(nameOnRim))
+		...shortNames(ring.peers.map(peer => peer.name)).map(nameOnRim))
 	byID("legend").replaceChildren(...kinds.filter(kind => counts[kind] > 0).map(kind =>
 		element("li", {}, element("i", {className: kind}), ` ${counts[kind].toLocaleString("en")} ${legend[kind]}`)))
 	if (underReplicated.size > 0) {
@@ -164,14 +171,26 @@ function shape(tag, attributes, text = "") {
 
 // nameOnRim writes a node's name beside its squares. If there is no room for all names, only nodes that are
 // down have one.
-function nameOnRim(peer, node) {
+function nameOnRim(name, node) {
+	const peer = ring.peers[node]
 	if (ring.peers.length > 24 && !isAway(peer)) return ""
 	const angle = 2 * Math.PI * (node + .5) / ring.peers.length, x = Math.sin(angle), y = -Math.cos(angle)
-	const name = peer.name.slice(commonStart(ring.peers.map(peer => peer.name))) || peer.name
 	return shape("text", {
 		x: 209 * x, y: 213 * y + 5, "text-anchor": Math.abs(x) < .1 ? "middle" : x > 0 ? "start" : "end",
 		class: isAway(peer) ? "away" : "",
-	}, name.length > 7 ? name.slice(0, 6) + "…" : name)
+	}, name)
+}
+
+/**
+ * shortNames fits names on the rim, in the first way that keeps them distinct: by their start, their end, or their initials.
+ * @param {string[]} names
+ * @returns {string[]}
+ */
+function shortNames(names) {
+	const start = commonStart(names), rests = names.map(name => name.slice(start) || name)
+	const ways = [name => name.slice(0, 6) + "…", name => "…" + name.slice(-6), name => name.replace(/(?<=[a-z])[a-z]+|[-_.]/gi, "")]
+	const isDistinct = short => new Set(short).size === new Set(names).size
+	return ways.map(shorten => rests.map(name => name.length > 7 ? shorten(name) : name)).find(isDistinct) ?? rests
 }
 
 // commonStart returns the length of the common start of names that are too long for the rim. It is 8 for
@@ -222,11 +241,22 @@ byID("find").onsubmit = async event => {
 	event.preventDefault()
 	const key = event.target.key.value
 	if (!isWhole(key)) return
-	const name = encodeURIComponent(key), response = await ask("dht/ring?key=" + name)
-	if (!response.ok) return setText(byID("found"), await refusal(response))
+	const failure = await reasonOfFailure(locate(encodeURIComponent(key)))
+	if (failure) setText(byID("found"), failure)
+}
+
+/**
+ * locate marks the partition of a key.
+ * @param {string} key
+ * @returns {Promise<string | void>} the reason for a refusal
+ */
+async function locate(key) {
+	const response = await ask("dht/ring?key=" + key)
+	if (!response.ok) return refusal(response)
 	const {partition} = await answered(response.json())
 	mark(partition)
-	const {status} = await ask(pathOf(name), {method: "HEAD", headers: {Prefer: "handling=strict"}})
-	const open = element("a", {href: linkTo(folderOf(name, delimiters()), name)}, `Open ${key}`)
-	byID("found").replaceChildren(`Partition ${partition}. `, status === 200 ? open : status === 404 ? "The key has no value yet." : "")
+	const {status} = isDots(key) ? {} : await ask(pathOf(key), {method: "HEAD", headers: {Prefer: "handling=strict"}})
+	const open = element("a", {href: linkTo(folderOf(key, delimiters()), key)}, `Open ${readable(key)}`)
+	const missing = ["The key has no value yet, as of ", ageOf(new Date()), "."]
+	byID("found").replaceChildren(`Partition ${partition}. `, ...status === 200 ? [open] : status === 404 ? missing : [])
 }

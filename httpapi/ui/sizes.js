@@ -18,6 +18,7 @@
  * @property {(name: string) => string} readable
  * @property {(prefix: string, key?: string) => string} linkTo
  * @property {(bytes: number) => string} inBytes
+ * @property {(time: Date) => HTMLElement} ageOf
  * @property {(number: number, one: string, many?: string) => string} count
  */
 
@@ -72,15 +73,18 @@ class SizesView {
 	 * @param {string[]} delimiters
 	 */
 	async #open(prefix, delimiters) {
-		const {ask, refusal, element, inBytes, count} = this.page
+		const {ask, refusal, element, inBytes, count, ageOf} = this.page
 		const summary = element("p", {role: "status"}, "Adding up…")
-		this.panel.replaceChildren(summary)
+		const refresh = element("button", {onclick: () => this.#open(prefix, delimiters)}, "Refresh")
+		this.panel.replaceChildren(element("header", {}, summary, refresh))
 		this.panel.hidden = false
 		this.button.ariaExpanded = "true"
 
 		// The page's only choice of several delimiters is the node's default.
 		const delimiter = delimiters.length > 1 ? "" : `&delimiter=${delimiters.join("")}`
+		this.#request.abort()
 		this.#request = new AbortController()
+		const begun = new Date()
 		try {
 			const response = await ask(`db?sizes&prefix=${prefix}${delimiter}`, {signal: this.#request.signal})
 			if (!response.ok || !response.body) {
@@ -91,10 +95,11 @@ class SizesView {
 			const report = await readSizes(response.body, total => {
 				summary.textContent = `${inBytes(total.bytes)} in ${count(total.keys, "key")} so far…`
 			})
-			summary.textContent = `${inBytes(report.bytes)} in ${count(report.keys, "key")}, of one replica and before compression`
-			summary.after(this.#list(prefix, report))
+			const size = `${inBytes(report.bytes)} in ${count(report.keys, "key")}, of one replica and before compression`
+			summary.replaceChildren(`${size}. Measured at `, ageOf(begun), ".")
+			this.panel.append(this.#list(prefix, report))
 		} catch {
-			summary.textContent = "The node has stopped answering. Try again."
+			summary.textContent = "No response. Try again."
 		}
 	}
 

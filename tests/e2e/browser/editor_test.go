@@ -124,7 +124,7 @@ func TestConsoleWritesOnlyEditedFields(t *testing.T) {
 	f.Fill("[name=text]", "mine")
 	f.write("PUT", "text", "theirs", "Content-Type", "text/csv", "DHT-TTL", "1d")
 	overwrite()
-	f.expectSaved("text", "mine", "text/csv", day)
+	f.expectSaved("text", "mine", "text/plain", day) // their type does not describe this text
 
 	edit("ttl")
 	f.Fill("[name=ttl]", "1d")
@@ -202,7 +202,7 @@ func TestConsoleEditsValueBehindCompressingProxy(t *testing.T) {
 
 			f.open("small")
 			f.Await("#facts", "Size\n14 B")
-			f.AwaitTrue(`byID("cut").hidden && document.querySelector("#row-small .size")?.textContent === "–"`)
+			f.AwaitTrue(`byID("cut").hidden && document.querySelector("#row-small .size")?.textContent === "14 B"`)
 			f.Click("#change")
 			f.Fill("[name=text]", `{"name": "Eve"}`)
 			f.Click("[name=save]")
@@ -210,7 +210,7 @@ func TestConsoleEditsValueBehindCompressingProxy(t *testing.T) {
 
 			// Saving the loaded part of a large value would truncate it.
 			f.open("large")
-			f.Await("#facts", "Size\nat least")
+			f.Await("#facts", "Size\n7.2 MiB")
 			f.AwaitTrue(`!byID("cut").hidden`)
 			f.Click("#change")
 			f.AwaitTrue("editor.text.disabled")
@@ -281,12 +281,36 @@ func TestConsoleCreatesKeyInFolderWithInvisibleCharacter(t *testing.T) {
 func TestConsoleTellsApartKeysThatDifferInSpaces(t *testing.T) {
 	t.Parallel()
 	f := newEditorFixture(t)
-	for _, key := range []string{" a b", "a  b", "a b", "a b ", "a\u00a0b"} {
+	for _, key := range []string{" a b", "a  b", "a b", "a b ", "a%20%20b", "a%2Fb", "a\u00a0b"} {
 		f.write("PUT", key, "v")
 	}
-	f.AwaitTrue(`Array.from(list.querySelectorAll("a"), link => link.innerText).join() === "%20a b,a%20%20b,a b,a b%20,a%C2%A0b"`)
+	f.AwaitTrue(`Array.from(list.querySelectorAll("a"), link => link.innerText).join() === "%20a b,a%20%20b,a b,a b%20,a%2520%2520b,a%2Fb,a%C2%A0b"`)
 	f.open("a%20b%20")
 	f.Await("#key", "a b%20")
+}
+
+func TestConsoleFindsKeyWithSpaceAfterFieldHasShownItsCode(t *testing.T) {
+	t.Parallel()
+	f := newEditorFixture(t)
+	f.write("PUT", "my key", "v")
+	f.Run(`location.hash = "#keys/my%20"`)
+	f.AwaitTrue(`browse.prefix.value === "my%20"`)
+	for _, typed := range []string{"k", "ke", "key"} {
+		f.Run(fmt.Sprintf(`browse.prefix.value = "my%%20%s"; browse.requestSubmit()`, typed))
+		f.AwaitTrue(fmt.Sprintf(`listed === "my%%20%s" && `, typed) + listRows + `.endsWith("mykey")`)
+	}
+}
+
+// OpenPage fails the test if the page throws.
+func TestConsoleExplainsLinkToKeyOfDots(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	p := chromium.OpenPage(t, "http://"+n.Address()+"/ui#keys//..")
+	for _, key := range []string{"first", "second"} {
+		must(t, n.Put(key, "v"))
+		p.Await("#list", key)
+	}
+	p.Await("#told", "Browsers cannot request this key")
 }
 
 func TestConsoleUpdatesFocusedPrefixFieldAfterBack(t *testing.T) {

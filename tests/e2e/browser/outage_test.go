@@ -5,8 +5,6 @@ package browser_test
 import (
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,20 +16,19 @@ import (
 
 func TestConsoleReportsLostQuorumToTokenForOnePrefix(t *testing.T) {
 	t.Parallel()
-	tokens := harness.NewTokenFile(t)
-	tokens.Add(t, "web", "read:web/")
-	args := []string{"--tokens", tokens.Path, "--secret", "a secret that only these three nodes know", "--partitions", "16"}
-	nodes := harness.ClusterOf(t, 3, harness.Spec{Token: tokens.ByName["admin"], Args: args})
+	spec, tokens := securedSpec(t)
+	nodes := harness.ClusterOf(t, 3, spec)
 	harness.AwaitSettled(t, nodes)
 	p := chromium.OpenPage(t, "http://"+nodes[0].Address()+"/ui")
-	p.Fill("[name=token]", tokens.ByName["web"])
-	p.Click("#ask-token button")
+	signIn(p, tokens.ByName["web"])
 	p.AwaitTrue(peerRows + ` === "peer1:link peer2:link peer3:link"`)
 
 	nodes[1].Kill()
 	nodes[2].Kill()
 	p.AwaitTrue(peerRows + ` === "peer2:down peer3:down peer1:link"`)
 	p.Await("#verdict", "with 2 down")
+	p.Await("#health.failing", "no key can be read or written at peer1")
+	p.AwaitTrue(peerStates + `.endsWith("peer1 not ready")`)
 }
 
 func TestConsoleReportsDeadNodeBehindNginx(t *testing.T) {
@@ -52,15 +49,14 @@ func TestConsoleReportsDeadNodeBehindNginx(t *testing.T) {
 	p.Fill("[name=text]", "mine")
 
 	n.Kill()
-	p.Await("#verdict", "No answer from peer1")
-	p.AwaitTrue(peerRows + ` === "peer1:down" && document.body.matches(".stale")`)
+	p.Await("#verdict", "No answer from "+address)
+	p.AwaitTrue(peerStates + ` === "peer1 unknown" && document.body.matches(".stale")`)
 	p.Click("[name=save]")
 	p.Await("#told", "No response")
 	p.AwaitTrue(`Array.from(document.querySelectorAll("main")).every(main => !main.textContent.includes("<html>"))`)
 
-	// The edit outlasts the outage, also if the page had to read its view again.
-	p.Run("reload(location.hash)")
-	p.AwaitTrue("unanswered")
+	// The edit outlasts the outage, in which the page keeps trying to read its view.
+	p.Await("#value-age", "a proxy answers 502")
 	n.Restart()
 	p.Await("#verdict", "Healthy")
 	p.Click("[name=save]")
@@ -69,18 +65,15 @@ func TestConsoleReportsDeadNodeBehindNginx(t *testing.T) {
 }
 
 // newProxiedEditor opens the console behind a proxy that passes each POST to intercept, which may forward it.
-func newProxiedEditor(t *testing.T, intercept func(w http.ResponseWriter, r *http.Request, forward http.Handler)) editorFixture {
+func newProxiedEditor(t *testing.T, intercept interceptor) editorFixture {
 	t.Helper()
-	n := harness.Start(t, "peer1", "--partitions", "4")
-	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()})
-	server := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return newRelayedEditor(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
 		if r.Method == http.MethodPost {
 			intercept(w, r, forward)
 			return
 		}
 		forward.ServeHTTP(w, r)
-	}))
-	return editorFixture{chromium.OpenPage(t, server.URL+"/ui#keys/"), t, n}
+	})
 }
 
 func TestConsoleKeepsNextEditWhenSlowSaveEnds(t *testing.T) {

@@ -26,6 +26,8 @@ func newTokenFixture(t *testing.T, view, token string) tokenFixture {
 	tokens := harness.NewTokenFile(t)
 	tokens.Add(t, "reader", "read:")
 	tokens.Add(t, "users", "read:users/", "read:caf%C3%A9/")
+	tokens.Add(t, "writer", "write:inbox/")
+	tokens.Add(t, "monitor", "metrics")
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path, "--partitions", "4"}})
 	harness.Load(t, harness.Pairs{"secret/plan": "world domination", "users/1": "Ada"}, n)
 
@@ -76,6 +78,44 @@ func TestConsoleSignsOut(t *testing.T) {
 	f.Await("#verdict", "Enter a token")
 }
 
+func TestConsoleShowsNoPrefixOfLastUserAfterBack(t *testing.T) {
+	t.Parallel()
+	f := newTokenFixture(t, "#keys/secret%2F", "admin")
+	f.Click("#list .key")
+	f.Await("#text", "world domination")
+	f.Click("#sign-out")
+	f.Await("#ask-token[open]", "This node requires a token")
+
+	f.Run("isSignedOut = true; history.back()")
+	f.AwaitTrue(`!globalThis.isSignedOut && tokenDialog.open`)
+	f.AwaitTrue(`location.hash === "" && browse.prefix.value === "" && !byID("to-keys").href.includes("secret")`)
+}
+
+func TestConsoleShowsKeyThatAnybodyMayRead(t *testing.T) {
+	t.Parallel()
+	tokens := harness.NewTokenFile(t)
+	file, err := os.ReadFile(tokens.Path)
+	must(t, err)
+	must(t, os.WriteFile(tokens.Path, append(file, "anybody - read:users/\n"...), 0o600))
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Args: []string{"--tokens", tokens.Path, "--partitions", "4"}})
+	must(t, n.Put("users/1", "Ada"))
+
+	p := chromium.OpenPage(t, "http://"+n.Address()+"/ui#keys//users%2F1")
+	p.Await("#text", "Ada")
+	p.Await("#verdict", "A cluster of 1 node")
+	p.Await("#listed", "Click Token to sign in: this needs read:")
+	p.AwaitTrue("!tokenDialog.open")
+
+	p.Click("#change")
+	p.Fill("[name=text]", "Eve")
+	p.Click("[name=save]")
+	p.Await("#told", "this needs write:users/1")
+	p.Click("#token")
+	signIn(p, tokens.ByName["admin"])
+	p.Click("[name=save]")
+	p.Await("#text", "Eve")
+}
+
 func TestConsoleRemovesDataOfRevokedToken(t *testing.T) {
 	t.Parallel()
 	f := newTokenFixture(t, secretPlan, "reader")
@@ -97,7 +137,6 @@ func TestConsoleFollowsChangesAfterBetterToken(t *testing.T) {
 	t.Parallel()
 	f := newTokenFixture(t, "#keys/secret%2F", "users")
 	f.Await("#listed", "it needs read:secret/")
-	f.AwaitTrue(`followed === "secret%2F"`)
 
 	f.Click("#token")
 	f.enter("reader")

@@ -21,12 +21,12 @@ type Page struct {
 }
 
 // OpenBrowser opens a blank page in Chromium, which runs until the test ends.
-func OpenBrowser(t *testing.T) *Page {
+func OpenBrowser(t *testing.T, more ...chromedp.ExecAllocatorOption) *Page {
 	t.Helper()
 	harness.Need(t, "chromium")
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, // required when running as root
 		chromedp.ExecPath("chromium"), chromedp.UserDataDir(harness.Dir(t, "browser")))
-	program, stop := chromedp.NewExecAllocator(t.Context(), options...)
+	program, stop := chromedp.NewExecAllocator(t.Context(), append(options, more...)...)
 	t.Cleanup(stop)
 	browser, closePage := chromedp.NewContext(program)
 	t.Cleanup(closePage)
@@ -40,9 +40,9 @@ func (p *Page) Navigate(address string) { p.t.Helper(); p.Do(chromedp.Navigate(a
 
 // OpenPage opens an address in a new browser. The test fails if the page throws an exception or violates its
 // Content-Security-Policy.
-func OpenPage(t *testing.T, address string) *Page {
+func OpenPage(t *testing.T, address string, more ...chromedp.ExecAllocatorOption) *Page {
 	t.Helper()
-	p := OpenBrowser(t)
+	p := OpenBrowser(t, more...)
 	messages := chromedp.Console(p.browser)
 	go func() {
 		for message, err := range messages {
@@ -108,4 +108,14 @@ func (p *Page) AwaitTrue(expression string) {
 func (p *Page) StubConfirm(accept bool) {
 	p.t.Helper()
 	p.Run(fmt.Sprintf("asked = ''; confirm = text => { asked = text; return %v }", accept))
+}
+
+// Eval returns the result of an expression, as text.
+func (p *Page) Eval(expression string) string {
+	p.t.Helper()
+	text, err := chromedp.Run(p.browser, chromedp.Evaluate[string]("String("+expression+")"))
+	if err != nil {
+		p.t.Fatalf("%s: %v", expression, err)
+	}
+	return text
 }
