@@ -75,11 +75,11 @@ func TestConsoleReportsUselessNodesToTokenForOnePrefix(t *testing.T) {
 	founder := harness.NewNode(t, spec)
 	port := harness.FreePort(t)
 	founder.Launch(port, "--join", founder.ContactAt(port)+",absent:"+harness.DeadAddress(t))
-	harness.AwaitUnready(t, founder, "absent")
+	harness.AwaitUnready(t, founder, "waits")
 	p.Navigate("http://" + founder.Address() + "/ui")
 	signIn(p, tokens.ByName["web"])
 	p.Await("#health.failing", "no key can be read or written")
-	p.Await("#more-health", "absent")
+	p.Await("#more-health", "waits")
 	p.AwaitTrue(nobodyIsUp + ` || byID("all-nodes").className === "unread"`)
 }
 

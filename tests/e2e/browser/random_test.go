@@ -212,10 +212,10 @@ func (s *shift) newToken() string {
 	name := fmt.Sprint("app", s.logins)
 	s.tokens.Add(s.t, name, "read:a/", "write:a/", "read:b/", "write:b/")
 	for _, n := range harness.Without(s.nodes, s.dead) {
-		harness.Await(s.t, time.Minute, n.Name+" knows the token", func() error {
-			_, err := n.Do("GET", "/dht/peers", nil, "Authorization", "Bearer "+s.tokens.ByName[name])
-			return err
-		})
+		c := harness.NewClient(n.Address())
+		c.Token = s.tokens.ByName[name]
+		harness.Await(s.t, time.Minute, n.Name+" knows the token", func() error { _, err := c.Peers(); return err })
+		c.Close()
 	}
 	return name
 }
@@ -326,7 +326,13 @@ func (s *shift) checkBlame(begun time.Time) {
 func (s *shift) checkStored() {
 	s.t.Helper()
 	var page struct{ Records []struct{ Key, Value string } }
-	harness.Await(s.t, time.Minute, "list the keys", func() error { return s.node.JSON("/db?prefix=&values", &page) })
+	harness.Await(s.t, time.Minute, "list the keys", func() error {
+		resp, err := s.node.Do("GET", "/db?prefix=&values", nil, "Accept", "application/json")
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal([]byte(resp.Body), &page)
+	})
 	got := harness.Pairs{}
 	for _, r := range page.Records {
 		got[r.Key] = r.Value

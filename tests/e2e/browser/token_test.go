@@ -86,8 +86,9 @@ func TestConsoleShowsNoPrefixOfLastUserAfterBack(t *testing.T) {
 	f.Click("#sign-out")
 	f.Await("#ask-token[open]", "This node requires a token")
 
-	f.Run("isSignedOut = true; history.back()")
-	f.AwaitTrue(`!globalThis.isSignedOut && tokenDialog.open`)
+	entry := f.Eval("navigation.currentEntry.index")
+	f.Run("history.back()")
+	f.AwaitTrue(`navigation.currentEntry.index < ` + entry + ` && tokenDialog.open`)
 	f.AwaitTrue(`location.hash === "" && browse.prefix.value === "" && !byID("to-keys").href.includes("secret")`)
 }
 

@@ -61,9 +61,14 @@ func (p *Page) Do(steps ...chromedp.Action[chromedp.Void]) {
 	ctx, cancel := context.WithTimeout(p.browser, time.Minute)
 	defer cancel()
 	if err := chromedp.Do(ctx, steps...); err != nil {
-		shown, _ := chromedp.Run(p.browser, chromedp.Evaluate[string]("location + '\\n' + document.body.innerText"))
-		p.t.Fatalf("%v; the page shows %s", err, shown)
+		p.t.Fatalf("%v; the page shows %s", err, p.shown())
 	}
+}
+
+// shown returns the page's address and text, for a failure message.
+func (p *Page) shown() string {
+	text, _ := chromedp.Run(p.browser, chromedp.Evaluate[string]("location + '\\n' + document.body.innerText"))
+	return text
 }
 
 func (p *Page) Click(on chromedp.CSS) { p.t.Helper(); p.Do(chromedp.Click(on)) }
@@ -95,6 +100,7 @@ func (p *Page) Run(script string) {
 // AwaitTrue waits until an expression is true in the page.
 func (p *Page) AwaitTrue(expression string) {
 	p.t.Helper()
+	defer p.logIfFailed(p.t.Failed())
 	harness.Await(p.t, time.Minute, expression, func() error {
 		got, err := chromedp.Run(p.browser, chromedp.Evaluate[bool]("Boolean("+expression+")"))
 		if err != nil || !got {
@@ -102,6 +108,13 @@ func (p *Page) AwaitTrue(expression string) {
 		}
 		return nil
 	})
+}
+
+// logIfFailed logs the page if the test has just failed.
+func (p *Page) logIfFailed(hadFailed bool) {
+	if p.t.Failed() && !hadFailed {
+		p.t.Logf("the page shows %s", p.shown())
+	}
 }
 
 // StubConfirm makes confirm() return accept. The page's variable "asked" holds the last prompt.
