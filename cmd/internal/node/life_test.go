@@ -109,7 +109,10 @@ func TestEveryStateThatIsNotReadyHasReasonAndEndsByItselfOrHasRemedy(t *testing.
 }
 
 func TestTransitionsStayOnOneAxisAndAreUnambiguous(t *testing.T) {
-	axes := []state{phaseStarting | started | phaseFenced | phaseFailed, anySearch, keysAccepted | keysRefused, planStaying | planLeaving | planStalled | planStopping}
+	axes := []state{
+		phaseStarting | started | phaseFenced | phaseFailed, anySearch, keysAccepted | keysRefused,
+		planStaying | planLeaving | planStalled | planStopping,
+	}
 	covered := make(map[event]state)
 	for _, row := range transitions {
 		if !slices.ContainsFunc(axes, func(axis state) bool { return (row.from|row.to)&^axis == 0 }) {
@@ -127,7 +130,8 @@ func TestTransitionsStayOnOneAxisAndAreUnambiguous(t *testing.T) {
 
 func TestStandingFollowsFromStoredState(t *testing.T) {
 	const cluster = 7
-	created, left := member.Record{Cluster: cluster, Bootstrap: &member.Bootstrap{}}, member.Record{Cluster: cluster, Bootstrap: &member.Bootstrap{Left: true}}
+	created := member.Record{Cluster: cluster, Bootstrap: &member.Bootstrap{}}
+	left := member.Record{Cluster: cluster, Bootstrap: &member.Bootstrap{Left: true}}
 	ordered := created
 	ordered.Ordered = true
 
