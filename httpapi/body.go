@@ -232,7 +232,13 @@ func setLength(h http.Header, bytes int) {
 
 // writeValue responds with a value, or for HEAD with only its length.
 func writeValue(w http.ResponseWriter, r *http.Request, value []byte) {
-	setLength(w.Header(), len(value))
+	if len(value) <= httpconn.NetHTTPBuffer && r.Method != http.MethodHead {
+		// The server adds this Content-Length by itself. As a ninth entry in the map, it would make a GET 4 % slower.
+		setHeader(w, syntax.LengthHeader, strconv.Itoa(len(value)))
+	} else {
+		setLength(w.Header(), len(value))
+	}
+
 	switch {
 	case r.Method == http.MethodHead:
 	case len(value) > kv.SmallValue:

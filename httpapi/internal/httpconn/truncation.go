@@ -27,8 +27,8 @@ type truncationGuard struct {
 	failed  bool // a write or flush has failed
 }
 
-// netHTTPBuffer is the number of bytes that net/http buffers so that it can add a Content-Length to short responses.
-const netHTTPBuffer = 2048
+// NetHTTPBuffer is the number of bytes that net/http buffers so that it can add a Content-Length to short responses.
+const NetHTTPBuffer = 2048
 
 // guardTruncation starts an HTTP/1.0 response. The caller calls finish when the handler has returned, but not after
 // a panic.
@@ -42,7 +42,7 @@ func guardTruncation(w http.ResponseWriter, client *clientConn) *truncationGuard
 func (g *truncationGuard) Unwrap() http.ResponseWriter { return g.ResponseWriter }
 
 func (g *truncationGuard) Write(p []byte) (int, error) {
-	outgrowsBuffer := g.size <= netHTTPBuffer && g.size+len(p) > netHTTPBuffer
+	outgrowsBuffer := g.size <= NetHTTPBuffer && g.size+len(p) > NetHTTPBuffer
 	if outgrowsBuffer && g.client.hasTLS() && g.Header().Get("Content-Length") == "" {
 		reserveSendQueue(g.client.Conn) // for abortTLS
 	}
@@ -64,7 +64,7 @@ func (g *truncationGuard) FlushError() error {
 // finish allows a clean close again, unless a write has failed. It does not flush a short response that net/http is
 // still buffering, because net/http would then omit the Content-Length.
 func (g *truncationGuard) finish() {
-	if g.flushed || g.size > netHTTPBuffer {
+	if g.flushed || g.size > NetHTTPBuffer {
 		_ = g.FlushError()
 	}
 	if !g.failed {
