@@ -92,12 +92,20 @@ func (c *proxyClient) roundTripKeys(slash string, keys ...string) error {
 // conditionalWrite reads a value with gzip, which makes proxies rewrite the ETag, and uses that ETag in conditions.
 func (c *proxyClient) conditionalWrite() error {
 	page := []byte("<p>" + strings.Repeat("text ", 1000))
-	if _, err := c.Do("PUT", "/db/page", page, "Content-Type", "text/html"); err != nil {
+	missing, err := c.Do("GET", "/db/page", nil, "Accept-Encoding", "gzip")
+	if err != nil {
 		return err
 	}
+	if _, err := c.Do("PUT", "/db/page", page, "Content-Type", "text/html", "If-Match", missing.Header.Get("ETag")); err != nil {
+		return err
+	}
+
 	resp, err := c.Do("GET", "/db/page", nil, "Accept-Encoding", "gzip")
 	if err != nil {
 		return err
+	}
+	if length := resp.Header.Get("DHT-Length"); length != fmt.Sprint(len(page)) {
+		return fmt.Errorf("got DHT-Length %q, want %d", length, len(page))
 	}
 	version := resp.Header.Get("ETag")
 	if same, err := c.Do("GET", "/db/page", nil, "Accept-Encoding", "gzip", "If-None-Match", version); err != nil || same.Status != http.StatusNotModified {
