@@ -6,8 +6,13 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+)
 
-	"pipelinedht/httpapi/internal/syntax"
+// A listing is streamed, so a node knows its length only at the end. If the request has lastLinePreference, lengthHeader has
+// the value lastLine, and the body ends with a line that states the length.
+const (
+	lastLine           = "last-line"
+	lastLinePreference = "length=" + lastLine
 )
 
 // errCutOff means that a response seemed complete, but does not have the length that the node has stated.
@@ -17,7 +22,7 @@ var errCutOff = fmt.Errorf("%w: the body does not have the length that the node 
 func wholeBody(body []byte, h http.Header) ([]byte, error) {
 	switch stated := h.Get(lengthHeader); stated {
 	case "":
-	case syntax.LastLine:
+	case lastLine:
 		start := max(bytes.LastIndexByte(body, '{'), 0)
 		if !isLastLine(body[start:], int64(start)) {
 			return body, errCutOff
@@ -33,5 +38,5 @@ func wholeBody(body []byte, h http.Header) ([]byte, error) {
 
 // isLastLine reports whether line, which starts at offset, ends a complete listing.
 func isLastLine(line []byte, offset int64) bool {
-	return bytes.Equal(line, syntax.AppendLastLine(make([]byte, 0, 32), offset))
+	return bytes.HasSuffix(line, []byte("}\n")) && string(line) == fmt.Sprintf(`{"length":%d}`+"\n", offset)
 }
