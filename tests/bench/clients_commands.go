@@ -193,7 +193,7 @@ func (b *bench) reportOtherClients(stores []*store, tools map[*store]toolbox, t 
 		if s.Store == postgresStore {
 			continue
 		}
-		clients := b.load(loadgen.Numbered("other/", 1000), 0.5, s.servers...)
+		clients := b.load(loadgen.Numbered("other-", 1000), 0.5, s.servers...)
 		clients.Connections = len(s.servers)
 
 		r := b.commandRow(s, tools[s], t)
