@@ -89,7 +89,8 @@ func (f *follower) receive(line driverLine) {
 
 func (f *follower) parse(value json.RawMessage) (line trackLine, err error) {
 	if !f.isText {
-		return line, json.Unmarshal(value, &line)
+		err = json.Unmarshal(value, &line)
+		return line, err
 	}
 
 	var text string
