@@ -68,6 +68,7 @@ func TestListPagination(t *testing.T) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	})
+	c = c.At(c.Address()) // which does not wait for the node to recover
 
 	list := func() (got []string, last error) {
 		for r, err := range c.List(t.Context(), client.Listing{Prefix: "a&", After: "a", Delimiter: "=", Values: true}) {
