@@ -20,16 +20,18 @@ func UnlessSecret(text string) string {
 }
 
 // HideSecretPath returns the error of opening a file with credentials, without the path if that could be the credential
-// itself, as in DHT_TOKEN_FILE=$TOKEN. A path into an existing directory is no secret.
+// itself, as in DHT_TOKEN_FILE=$TOKEN. A path below an existing directory is no secret.
 func HideSecretPath(err error) error {
 	failed, ok := errors.AsType[*fs.PathError](err)
 	if !ok || len(failed.Path) < minSecretBytes {
 		return err
 	}
 
-	dir := filepath.Dir(failed.Path)
-	if _, statErr := os.Stat(dir); statErr == nil && len(dir) > len("/") { // base64 may begin with a slash
-		return err
+	// "." and "/" prove nothing, because base64 may begin with a slash.
+	for dir := filepath.Dir(failed.Path); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, statErr := os.Stat(dir); statErr == nil {
+			return err
+		}
 	}
 	return &fs.PathError{Op: failed.Op, Path: "[hidden, because it may be a secret instead of a path]", Err: failed.Err}
 }
