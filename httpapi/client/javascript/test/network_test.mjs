@@ -162,9 +162,10 @@ test("fetch leaves a dead HTTP/2 connection, but not a slow request, if a wrappe
 	tls.setDefaultCACertificates([readFileSync(file("ca.crt"), "utf8")])
 	t.after(() => tls.setDefaultCACertificates(trusted))
 	const options = { cert: readFileSync(file("client.crt")), key: readFileSync(file("client.key")) }
-	let respondToSlow = () => {}
+	const slowResponses = []
 	const proxy = http2.createSecureServer(options, (request, response) => {
-		if (request.url === "/slow") respondToSlow = () => response.end("slow")
+		if (request.url === "/slow/last") request.stream.session.goaway() // as nginx does after 1,000 requests
+		if (request.url.startsWith("/slow")) slowResponses.push(response)
 		else response.end(request.httpVersion)
 	})
 	t.after(() => proxy.close())
@@ -188,17 +189,17 @@ test("fetch leaves a dead HTTP/2 connection, but not a slow request, if a wrappe
 	}
 	const { fetch } = globalThis
 	t.mock.method(globalThis, "fetch", (url, init) => fetch(url, { ...init }))
-	const [[healthy], [dying, cut]] = [await openRoute(), await openRoute()]
-	assert.deepEqual([await get(healthy, "/"), await get(dying, "/")], ["2.0", "2.0"])
+	const [[healthy], [closing], [dying, cut]] = [await openRoute(), await openRoute(), await openRoute()]
+	assert.deepEqual([await get(healthy, "/"), await get(closing, "/"), await get(dying, "/")], ["2.0", "2.0", "2.0"])
 
-	const slow = get(healthy, "/slow")
-	await sleep(0.5) // so that its connection is judged first
+	const slow = Promise.all([get(healthy, "/slow"), get(closing, "/slow/last")])
+	await sleep(0.5) // so that their connections are judged first
 	cut()
 	await assert.rejects(get(dying, "/"), error => error.cause.message === "the HTTP/2 connection is silent")
 
 	assert.equal(await get(dying, "/"), "2.0")
-	respondToSlow()
-	assert.equal(await slow, "slow")
+	for (const response of slowResponses) response.end("slow")
+	assert.deepEqual(await slow, ["slow", "slow"])
 })
 
 test("fetch keeps a wrapper's own dispatcher", async t => {
