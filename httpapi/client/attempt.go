@@ -74,7 +74,7 @@ func (a *attempt) sendAndRead() (body []byte, header http.Header, err error) {
 	} else {
 		body, err = readBody(in, resp.ContentLength, a.call.scratch)
 		if err == nil {
-			body, err = wholeBody(body, resp.Header)
+			body, err = a.call.wholeBody(body, resp.Header)
 		}
 	}
 

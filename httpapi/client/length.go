@@ -19,19 +19,15 @@ const (
 var errCutOff = fmt.Errorf("%w: the body does not have the length that the node has sent", io.ErrUnexpectedEOF)
 
 // wholeBody checks body against the length that the node has stated, if any, and returns it without a listing's last line.
-func wholeBody(body []byte, h http.Header) ([]byte, error) {
-	switch stated := h.Get(lengthHeader); stated {
-	case "":
-	case lastLine:
-		start := max(bytes.LastIndexByte(body, '{'), 0)
-		if !isLastLine(body[start:], int64(start)) {
-			return body, errCutOff
+// That line is recognized even if a proxy has removed the header that announces it, because it would pass for a key.
+func (c *call) wholeBody(body []byte, h http.Header) ([]byte, error) {
+	if c.header.Get("Prefer") == lastLinePreference {
+		if start := bytes.LastIndexByte(body, '{'); start >= 0 && isLastLine(body[start:], int64(start)) {
+			return body[:start], nil
 		}
-		return body[:start], nil
-	default:
-		if length, err := strconv.Atoi(stated); err != nil || length != len(body) {
-			return body, errCutOff
-		}
+	}
+	if stated := h.Get(lengthHeader); stated != "" && stated != strconv.Itoa(len(body)) {
+		return body, errCutOff
 	}
 	return body, nil
 }

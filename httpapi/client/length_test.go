@@ -111,3 +111,17 @@ func TestReadIsRetriedAfterPartOfBody(t *testing.T) {
 		}
 	}
 }
+
+// A gateway may pass on only the headers that it knows.
+func TestLastLineIsNoKeyIfProxyRemovesLengthHeader(t *testing.T) {
+	for name, r := range checkedReads {
+		if name == "Get" { // a value that looks like a last line must stay
+			r.body, r.want = withLastLine(""), withLastLine("")
+		}
+		r.length = ""
+		c := fakeNodeClient(t, func(w http.ResponseWriter, req *http.Request) { r.respond(w, req, r.body) })
+		if got, err := r.read(t.Context(), c); got != r.want || err != nil {
+			t.Errorf("%s: got %q, %v, want %q", name, got, err, r.want)
+		}
+	}
+}

@@ -101,6 +101,36 @@ func TestSDKRetriesResponseThatEndsEarlyWithoutError(t *testing.T) {
 	})
 }
 
+// A gateway may pass on, or expose to other origins, only the headers that it knows.
+func TestSDKReadsBehindProxyThatRemovesLengthHeader(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	must(t, n.Put("k/a", `{"length":0}`+"\n")) // not a closing line
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()})
+	proxy.ModifyResponse = func(resp *http.Response) error {
+		resp.Header.Del("DHT-Length")
+		return nil
+	}
+	direct, proxied := target{Nodes: []string{n.Address()}}, target{Nodes: []string{harness.NewServer(t, proxy).URL}}
+
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		for _, c := range []struct {
+			call string
+			args args
+		}{
+			{"get", args{"key": "k/a"}},
+			{"keys", args{"prefix": "k/"}},
+			{"keys", args{"prefix": "k/", "delimiter": "/"}},
+			{"records", args{"prefix": "k/"}},
+		} {
+			want, _ := d.do(t, direct, c.call, c.args)
+			if got, end := d.do(t, proxied, c.call, c.args); got != want || end != "" {
+				t.Errorf("%s of %v: got %s %s, want %s", c.call, c.args, got, end, want)
+			}
+		}
+	})
+}
+
 // An update of one key is a conditional put. Its retry must not look like a conflict, after which the change would run again.
 func TestSDKUpdateOfOneKeyAppliesOnceWhenResponseIsLost(t *testing.T) {
 	t.Parallel()
