@@ -28,10 +28,17 @@ func TestSingleNodeKeepsServingWhileItGrowsToThree(t *testing.T) {
 				c.put("a", "k", "v")
 				cluster := c.node("a").Membership().Record.Cluster
 
-				restartLoneNode(m, flags)
+				c.stop("a")
+				m.open("a", flags) // too early
+				c.awaitNotReady("a", "restart it without --join and --bootstrap-expect")
+
+				restartLoneNode(m)
 				m.open("b", flags)
 				c.awaitOneCluster("a", "b")
 				m.open("c", flags)
+				c.awaitOneCluster(abc...)
+				c.stop("a")
+				m.open("a", flags)
 				c.awaitOneCluster(abc...)
 				c.expect("k", "v", abc...)
 				if got := c.members(cluster); len(got) != 3 {
@@ -40,6 +47,29 @@ func TestSingleNodeKeepsServingWhileItGrowsToThree(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestImageFromBeforeGrowthDoesNotServeWhileItsPeersAreCutOff(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := newMachines(c, dir, abc...)
+		m.open("a")
+		c.put("a", "k", "old")
+		c.stop("a")
+		restore := m.takeImage("a")
+		for _, name := range abc {
+			m.open(name, joining(abc...))
+		}
+		c.awaitOneCluster(abc...)
+		c.put("b", "k", "new")
+
+		c.kill("a")
+		restore()
+		c.cutOff("a", "b", "c")
+		m.open("a", joining(abc...))
+		time.Sleep(manyPolls)
+		c.expectNoKeys("a")
+	})
 }
 
 func TestLoneNodeWithJoinFlagResumesItsClusterWithoutRefusingRequests(t *testing.T) {
@@ -66,6 +96,11 @@ func TestNodeWithRefusedKeysDoesNotServeThemWhenClusterGoesDown(t *testing.T) {
 		c.awaitNotReady("b", "both sides have written")
 
 		c.stop("a")
+		time.Sleep(manyPolls)
+		c.expectNoKeys("b")
+
+		c.stop("b")
+		m.open("b", joining("a", "b"))
 		time.Sleep(manyPolls)
 		c.expectNoKeys("b")
 	})

@@ -20,11 +20,6 @@ func TestSingleNodeServesWhileItGrowsToThree(t *testing.T) {
 	ports := []int{harness.FreePort(t), harness.FreePort(t)}
 	list := fmt.Sprintf("%s,localhost:%d,localhost:%d", first.Address(), ports[0], ports[1])
 
-	must(t, first.Stop())
-	first.SetArgs("--join", list)
-	first.Restart()
-	harness.Verify(t, pairs, first)
-
 	nodes := []*harness.Node{first}
 	for i, port := range ports {
 		n := harness.NewNode(t, harness.Spec{Name: fmt.Sprint("peer", i+2), Durable: true, Args: []string{"--join", list}})
@@ -32,6 +27,11 @@ func TestSingleNodeServesWhileItGrowsToThree(t *testing.T) {
 		n.AwaitReady()
 		nodes = append(nodes, n)
 	}
+	harness.AwaitSettled(t, nodes)
+
+	must(t, first.Stop())
+	first.SetArgs("--join", list)
+	first.Restart()
 	harness.AwaitSettled(t, nodes)
 	harness.Verify(t, pairs, nodes...)
 	harness.ExpectExit(t, harness.RunCLI(t, first, harness.ExitOK, "status"), harness.ExitOK, "healthy")
