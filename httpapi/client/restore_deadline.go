@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/client/private"
+	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
 	"pipelinedht/partition/notify"
 )
@@ -24,9 +25,9 @@ import (
 const (
 	// minBatchLifetime is the shortest time from the start of an attempt to its deadline.
 	minBatchLifetime = 10 * time.Second
-	// maxFirstUpload limits the time allowed for the first batches' upload. If a node fails then, the restore cannot end
-	// before that time has passed.
-	maxFirstUpload = time.Minute
+	// probeBytes limits a restore's first batches, which measure the link. Full batches from all workers could take longer
+	// than minBatchLifetime, and would all have to be sent again.
+	probeBytes = 16 << 10
 	// maxReadingAge is how long a reading of the cluster's clock is extrapolated with the local clock.
 	maxReadingAge = 10 * time.Second
 	// clockMargin is how far a primary's clock may be behind that of the node whose clock the restore reads.
@@ -40,9 +41,7 @@ type batchDeadlines struct {
 	reading partition.Time // the cluster's time at readAt; 0 if the clock cannot be read
 	readAt  time.Time
 	slowest time.Duration // the longest attempt in which every write had a known outcome
-
-	hasCompleted bool // slowest is set
-	workers      int  // how many attempts may upload at a time; set before the first
+	largest int           // the most bytes in such an attempt; 0 before the first
 
 	// The remaining fields describe the attempts with an unknown outcome.
 	latest     partition.Time  // their latest deadline; 0 if there is none
@@ -54,7 +53,7 @@ type deadlinesKey struct{}
 
 // withDeadlines returns the context for one restore.
 func withDeadlines(ctx context.Context) (context.Context, *batchDeadlines) {
-	d := &batchDeadlines{workers: 1, noDeadline: make(map[string]bool)}
+	d := &batchDeadlines{noDeadline: make(map[string]bool)}
 	return context.WithValue(ctx, deadlinesKey{}, d), d
 }
 
@@ -66,9 +65,8 @@ func deadlinesOf(ctx context.Context) *batchDeadlines {
 // the clock, because a jump of the clock may have made the previous attempt expire.
 //
 // The deadline allows twice as much time as the slowest attempt took, so that a batch on a slow link or a throttled
-// node does not expire every time. Until an attempt has completed, it assumes a link of the minimum rate, shared by all
-// workers. bytes is the size of the attempt's keys and values.
-func (d *batchDeadlines) next(a *batchAttempt, bytes int) (partition.Time, error) {
+// node does not expire every time. An attempt that is larger than all completed ones gets more, in proportion.
+func (d *batchDeadlines) next(a *batchAttempt) (partition.Time, error) {
 	d.mu.Lock()
 	reading, readAt := d.reading, d.readAt
 	d.mu.Unlock()
@@ -88,11 +86,21 @@ func (d *batchDeadlines) next(a *batchAttempt, bytes int) (partition.Time, error
 		return 0, nil
 	}
 
-	lifetime := max(minBatchLifetime, 2*d.slowest)
-	if !d.hasCompleted {
-		lifetime += min(time.Duration(bytes*d.workers)*timePerByte, maxFirstUpload)
+	growth := min(max(a.bytes/max(d.largest, probeBytes), 1), restoreBatchBytes/probeBytes)
+	return reading.After(time.Since(readAt) + max(minBatchLifetime, 2*d.slowest*time.Duration(growth))), nil
+}
+
+// probeLength returns how many of the writes to send first. That is all of them once the link has been measured.
+func (d *batchDeadlines) probeLength(writes []record.Operation) int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for n, bytes := 0, 0; n < len(writes) && d.largest == 0; n++ {
+		if bytes >= probeBytes {
+			return n
+		}
+		bytes += len(writes[n].Key) + len(writes[n].Value)
 	}
-	return reading.After(time.Since(readAt) + lifetime), nil
+	return len(writes)
 }
 
 // readClock returns the cluster's time.
@@ -108,7 +116,7 @@ func (d *batchDeadlines) completed(a *batchAttempt) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.slowest = max(d.slowest, time.Since(a.start))
-	d.hasCompleted = true
+	d.largest = max(d.largest, a.bytes)
 }
 
 // abandoned records an attempt whose writes may still take effect.

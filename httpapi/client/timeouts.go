@@ -34,13 +34,11 @@ const (
 	maxWait = time.Hour
 )
 
-// timePerByte is the inverse of the minimum transfer rate that a node enforces.
-const timePerByte = 10 * time.Second / (256 << 10)
-
 // uploadTime returns how much longer than a small request the call may take to reach a healthy node, which responds
 // only then. A node enforces a minimum transfer rate on large bodies. The Client cannot measure the upload instead,
 // because the kernel or a tunnel accepts megabytes at once.
 func (c *call) uploadTime() time.Duration {
+	const timePerByte = 10 * time.Second / (256 << 10)
 	return time.Duration(max(len(c.body)-frame.MaxBody, 0)) * timePerByte
 }
 

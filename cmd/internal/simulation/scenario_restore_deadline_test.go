@@ -8,6 +8,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -131,18 +133,22 @@ func TestRestoreResendsExpiredBatchWithMoreTime(t *testing.T) {
 	})
 }
 
-func TestRestoreSendsItsFirstBatchOnceOverSlowLink(t *testing.T) {
+var contentLength = regexp.MustCompile(`Content-Length: (\d+)`)
+
+func TestRestoreSendsItsFirstDataOnceOverSlowLink(t *testing.T) {
 	runSim(t, func(c *cluster) {
+		const values, valueBytes, bytesPerSecond = 50, 5000, 15_000
 		keys := c.startWithKeysToRestore()
-		c.putAll("a", numbered("large", 5), strings.Repeat("v", 50_000)+"\x00")
-		batches := 0
-		c.backUpAndRestore(keys, func([]byte) bool {
-			batches++
-			time.Sleep(14 * time.Second) // about 20 kB a second
+		c.putAll("a", numbered("other", values), strings.Repeat("v", valueBytes)+"\x00")
+		sent := 0
+		c.backUpAndRestore(keys, func(request []byte) bool {
+			length, _ := strconv.Atoi(string(contentLength.FindSubmatch(request)[1]))
+			sent += length
+			time.Sleep(time.Duration(length) * time.Second / bytesPerSecond)
 			return true
 		})
-		if batches != 1 {
-			t.Errorf("the batch was sent %d times, want once", batches)
+		if want := values * valueBytes; sent < want || sent > want+want/10 {
+			t.Errorf("sent %d bytes, want about %d", sent, want)
 		}
 	})
 }
