@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"net/http"
 	"testing"
 	"time"
 
@@ -54,6 +55,22 @@ func TestCallDoesNotWaitForAddressThatMayBeWrongOrWasPicked(t *testing.T) {
 		expectKind(t, "get from a picked node", callGet(t.Context(), picked), client.ErrNotDone)
 		m.a.expect(t, "/db", 2)
 	})
+}
+
+func TestCallDoesNotWaitForOnlyAddressIfRestartWouldNotHelp(t *testing.T) {
+	for code, subcode := range map[string]string{errcode.NoSpace: "", errcode.Unavailable: errcode.ReplicaCorrupt} {
+		withMachines(t, func(t *testing.T, m *machines) {
+			c := m.network.Client(m.a.address)
+			m.read(c, 1)
+
+			m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set(errcode.SubcodeHeader, subcode)
+				unavailable(code)(w, r)
+			}})
+			expectKind(t, code, callPut(t.Context(), c), client.ErrNotDone)
+			m.a.expect(t, "/db", 1)
+		})
+	}
 }
 
 func TestCallGivesUpIfOnlyAddressStaysDown(t *testing.T) {
