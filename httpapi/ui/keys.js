@@ -339,7 +339,7 @@ byID("delete-all").onclick = async ({target: button}) => {
 		if (prefix === listed && !isEdited()) location.hash = linkTo(above)
 	} catch (error) {
 		const outcome = error instanceof dht.Unknown ? "Some may have been deleted." : "Nothing was deleted."
-		notify(`Could not delete the keys that begin with ${name}. ${failureOf(error)}. ${outcome}`)
+		notify(`Could not delete the keys that begin with ${name}: ${failureOf(error)}. ${outcome}`)
 	} finally {
 		notice.parentElement.remove()
 		button.disabled = false

@@ -169,13 +169,13 @@ func TestConsoleCanScrollToOtherValueInConflictBesideLongList(t *testing.T) {
 	f.Run(`byID("row-k100").scrollIntoView()`)
 	f.Click("#change")
 	f.Fill("[name=text]", "mine")
-	f.write("PUT", "k100", "theirs")
+	f.write("PUT", "k100", strings.Repeat("theirs\n", 8))
 	f.Click("[name=save]")
 	f.Await("#told", "Its current value is below")
 	f.AwaitTrue(inView("#told"))
 
 	f.Run(`byID("value").scrollBy(0, 2000)`)
-	f.AwaitTrue(inView("#text") + ` && byID("text").textContent === "theirs"`)
+	f.AwaitTrue(inView("#text") + ` && byID("text").textContent.startsWith("theirs")`)
 }
 
 func TestConsoleTellsOutcomeOfInvalidTTLAndOfSaveWithWriteOnlyToken(t *testing.T) {

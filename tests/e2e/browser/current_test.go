@@ -111,7 +111,7 @@ func TestConsoleHidesRowValueThatItCannotReload(t *testing.T) {
 
 	loses.Store(true)
 	f.write("PUT", "k", "new")
-	f.AwaitTrue(`!list.innerText.includes("old")`)
+	f.AwaitTrue(`getComputedStyle(document.querySelector("#row-k .preview")).color === "rgba(0, 0, 0, 0)"`)
 	loses.Store(false)
 	f.Await("#row-k .preview", "new")
 }

@@ -112,20 +112,21 @@ func TestConsoleRanksHotKeysOfDifferentNodesWhenLoadBegins(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2, "--partitions", "4")
 	harness.AwaitSettled(t, nodes)
-	must(t, nodes[0].Put("earlier", "v"))
 	p := chromium.OpenPage(t, "http://"+nodes[0].Address()+"/ui")
-	p.AwaitTrue(`document.querySelector("#plots .line")?.getAttribute("d")?.match(/L/g)?.length >= 4`) // some seconds later
-
-	for range 40 {
-		must(t, nodes[0].Put("hot", "v"))
-		must(t, nodes[0].Put("hot", "v"))
-		must(t, nodes[1].Put("warm", "v"))
+	read := func(n *harness.Node, key string, times int) {
+		lines := strings.Repeat(fmt.Sprintf("{\"op\":\"get\",\"key\":%q}\n", key), times)
+		_, err := n.Do("POST", "/db", []byte(lines), "Content-Type", "application/x-ndjson")
+		must(t, err)
 	}
+	read(nodes[0], "earlier", 1)
+	p.AwaitTrue("samples.length >= 4 + " + p.Eval("samples.length")) // some seconds later
+
+	read(nodes[1], "warm", 40)
+	read(nodes[0], "hot", 60)
 	const hotKeys = `Array.from(document.querySelectorAll("#hot-keys a"), link => link.textContent)`
-	p.Run(`void refresh().then(() => { ranked = ` + hotKeys + ` })`)
-	p.AwaitTrue("globalThis.ranked")
-	if got := p.Eval("ranked"); !strings.HasPrefix(got, "hot") {
-		t.Errorf("got the hot keys %s, want hot first", got)
+	p.AwaitTrue(hotKeys + `.length === 2`)
+	if got := p.Eval(hotKeys); got != "hot,warm" {
+		t.Errorf("got the hot keys %s, want hot,warm", got)
 	}
 }
 

@@ -129,8 +129,10 @@ func (s *shift) writeWithRevokedToken() {
 	s.Run(fmt.Sprintf(`sessionStorage.setItem("token", %q); document.querySelector(%q).click()`, revoked, button))
 	s.Await("#ask-token[open]", "does not know that token")
 	s.press("#keep-token")
-	s.AwaitTrue("!editor.cancel.disabled")
-	s.press("[name=cancel]")
+	if value != "" {
+		s.AwaitTrue("!editor.cancel.disabled")
+		s.press("[name=cancel]")
+	}
 
 	s.press("#token")
 	s.signIn("admin")
