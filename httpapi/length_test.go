@@ -59,7 +59,7 @@ func TestRequestWithoutBodyIsRejectedOnlyIfChunkedBodyIsNotEmpty(t *testing.T) {
 	f.table.set("k", "1", 5)
 	requests := [][2]string{
 		{"POST", "/dht/leave"}, {"GET", "/dht/leave"}, {"DELETE", "/dht/leave"}, {"POST", "/dht/recover"},
-		{"POST", "/dht/config?replicas=1"}, {"POST", "/db/k?add=1"}, {"PATCH", "/db/k?ttl=60"},
+		{"POST", "/dht/config?replicas=1"}, {"POST", "/db/k?add=1"}, {"PATCH", "/db/k?ttl=60"}, {"DELETE", "/db?prefix=a&cursor="},
 	}
 
 	for _, r := range requests {
