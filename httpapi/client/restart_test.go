@@ -73,6 +73,17 @@ func TestCallDoesNotWaitForOnlyAddressIfRestartWouldNotHelp(t *testing.T) {
 	}
 }
 
+func TestPutDoesNotWaitForSpaceAtOnlyAddress(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.network.Client(m.a.address)
+		m.read(c, 1)
+
+		m.a.set(behavior{keys: unavailable(errcode.NoSpace)})
+		expectKind(t, "put", callPut(t.Context(), c), client.ErrNotDone)
+		m.a.expect(t, "/db", 1)
+	})
+}
+
 func TestCallGivesUpIfOnlyAddressStaysDown(t *testing.T) {
 	withMachines(t, func(t *testing.T, m *machines) {
 		c := m.network.Client(m.a.address)
