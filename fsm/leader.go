@@ -94,8 +94,10 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		// Use a shorter limit than health.DownTimeout. If voters that have just died counted as live, a live voter
 		// could be demoted, and the quorum would be lost permanently.
 		repliedRecently: func(id partition.NodeID) bool { return detector.contact(peer(id), now).HeardWithin(leaderLeaseTimeout) },
-		ready:           func(id partition.NodeID) bool { return detector.ready(peer(id), r.raft.LastIndex(), now) },
-		stopping:        func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
+		ready: func(id partition.NodeID) bool {
+			return detector.ready(peer(id), r.raft.LastIndex(), now) && !mayBackOut(m, peer(id))
+		},
+		stopping: func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
 	}
 
 	// Change nothing unless a quorum has replied recently. The leader's lease does not prove that the quorum works,
@@ -127,6 +129,12 @@ func (r *Raft) reconcileVoters(m *partition.Map, detector *failureDetector) bool
 		}
 	}
 	return true
+}
+
+// mayBackOut reports whether p is a joiner that may still be comparing its keys with the cluster's. If it loses contact
+// meanwhile, it abandons its node ID. As one of two voters, it would take the quorum with it for good.
+func mayBackOut(m *partition.Map, p partition.Peer) bool {
+	return p.BringsKeys && !holdsInSync(m, p.ID)
 }
 
 // announceCommits sends each new commit index to the followers immediately. It runs until Close or fencing.

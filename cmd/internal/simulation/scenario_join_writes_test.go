@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/internal/node"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
@@ -142,6 +143,41 @@ func TestJoinerThatBacksOutOfSingleNodeLeavesItServing(t *testing.T) {
 	})
 }
 
+func TestSingleNodeKeepsItsQuorumIfJoinerIsCutOffDuringSecondComparison(t *testing.T) {
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		startMachines(c, dir, "a", "b")
+		c.put("a", "other", "v")
+		c.putAll("b", numbered("own", 5000), "v")
+
+		c.net.slow(50 * time.Millisecond)
+		joiner := c.node("b")
+		c.tasks.Go(func() { c.tryJoinOf(joiner, "a") })
+		c.awaitAdmission("a")
+		time.Sleep(3 * time.Second) // long enough for a promotion
+		heal := c.cutOff("b", "a")
+		c.net.slow(0)
+		time.Sleep(node.DefaultReplaceAfter + time.Minute)
+		c.expectPeers("b")
+
+		heal()
+		c.awaitOneMap([]string{"a"})
+		c.expect("own1", "-", "a")
+		c.expect("own1", "v", "b")
+	})
+}
+
+// awaitAdmission waits until a single node has a second peer.
+func (c *cluster) awaitAdmission(name string) {
+	c.t.Helper()
+	c.eventually(time.Minute, "admitted", func() error {
+		if len(c.node(name).Ring().Peers) < 2 {
+			return errors.New("the joiner is no peer")
+		}
+		return nil
+	})
+}
+
 func TestJoinerWithKeysDoesNotWaitForDeadMember(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
@@ -186,12 +222,7 @@ func TestJoinerThatIsKilledAfterAdmissionStillFindsConflict(t *testing.T) {
 			c.tasks.Go(func() { c.tryJoinOf(joiner, "a") })
 			time.Sleep(300 * time.Millisecond) // the first comparison has passed the key
 			harness.Must(t, increment(c.node("a"), key))
-			c.eventually(time.Minute, "admitted", func() error {
-				if len(c.node("a").Ring().Peers) < 2 {
-					return errors.New("b is no peer")
-				}
-				return nil
-			})
+			c.awaitAdmission("a")
 			time.Sleep(delay)
 			m.kill([]string{"b"})("b")
 
