@@ -210,6 +210,27 @@ func TestWatchReportsSilentConnectionButNotSlowLoop(t *testing.T) {
 	})
 }
 
+// A proxy that buffers responses may pass the headers on, and never an event.
+func TestWatchFailsIfConnectionsAreAcceptedButBringNoEvent(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		n := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/db" {
+				fmt.Fprint(w, `{}`)
+				return
+			}
+			http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		})
+		n.Waits = func(error) {}
+
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		if err := firstError(n.Watch(ctx, client.Watching{Since: "now"})); ctx.Err() != nil {
+			t.Errorf("got %v after ten minutes, want the watch to give up by itself", err)
+		}
+	})
+}
+
 const quorumLost = `{"status":503,"code":"nodes_missing","detail":"no quorum"}`
 
 // withoutQuorum lists the ways in which a node without a quorum rejects a watch.
