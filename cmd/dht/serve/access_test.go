@@ -65,7 +65,7 @@ func TestClusterWithTokensStartsOnlyWithSecretOrInsecure(t *testing.T) {
 	tokens, token := newTokensFile(t)
 	dir := t.TempDir()
 	first := dht.StartNode(t, nil, "--name", "peer1", "--tokens", tokens, "--data-dir", dir, "--insecure")
-	second := dht.StartNode(t, nil, "--name", "peer2", "--tokens", tokens, "--insecure")
+	second := dht.StartNode(t, nil, "--name", "peer2", "--tokens", tokens, "--data-dir", t.TempDir(), "--insecure")
 	harness.Must(t, clientOf(t, second, token).Join("peer1:"+first.Address))
 	first.Stop()
 
