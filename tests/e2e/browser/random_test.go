@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
+
 	"pipelinedht/tests/e2e/internal/chromium"
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
@@ -86,6 +88,7 @@ func newShift(t *testing.T, seed uint64) *shift {
 		upstreams = append(upstreams, startRelay(t, n, s.network.carry))
 	}
 	s.tokenFixture = tokenFixture{chromium.OpenPage(t, startNginx(t, upstreams...)), t, s.nodes[0], tokens}
+	s.Do(chromedp.EmulateViewport(1366, 1000)) // only rows on the screen get their values
 	s.Run(recordBlame)
 	s.Await("#ask-token[open]", "requires a token")
 	s.signIn(s.newToken())
@@ -132,6 +135,9 @@ func (s *shift) writeWithRevokedToken() {
 	if value != "" {
 		s.AwaitTrue("!editor.cancel.disabled")
 		s.press("[name=cancel]")
+	} else {
+		s.Await("#notices", "Nothing was changed")
+		s.press("#notices button")
 	}
 
 	s.press("#token")
@@ -301,7 +307,6 @@ func (s *shift) checkScreen(mayBeMarked bool) {
 
 	const shownRows = `Array.from(list.querySelectorAll("tr:has(.key)"), row => row.cells[0].textContent + "=" + row.cells[1].textContent).join()`
 	const shownValue = `(byID("reading").hidden ? "" : byID("text").textContent)`
-	s.Run(`list.scrollIntoView()`) // only rows on the screen get their values
 	for mark, isCurrent := range map[string]string{
 		"#list-age":  fmt.Sprintf("%s === %q", shownRows, strings.Join(rows, ",")),
 		"#value-age": fmt.Sprintf(`byID("key").textContent === %q && %s === %q`, s.opened, shownValue, s.stored[s.opened]),
