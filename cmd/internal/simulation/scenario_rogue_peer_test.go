@@ -36,6 +36,7 @@ func (nopHandler) Lost(partition.NodeID)                                        
 // newRoguePeer returns a roguePeer that claims the identity self.
 func (c *cluster) newRoguePeer(to string, self transport.Identity) *roguePeer {
 	mbr := c.node(to).Membership()
+	self.Level = partition.NewestLevel
 	return &roguePeer{t: c.t, to: mbr, Transport: transport.New(transport.Config{
 		Self:    self,
 		Dial:    c.net.listen("rogue:1").dial,
