@@ -29,8 +29,13 @@ import (
 // lock is checked again when its turn comes. A call that is still running gets a new cursor and continues, so a fence
 // only costs it a round trip.
 
-// maxPrefixFences is how many fences a node keeps apart. Older ones count as covering all keys.
-const maxPrefixFences = 256
+// These limit the memory of fences. A fence that covers too many keys only costs other calls a round trip.
+const (
+	// maxPrefixFences is how many fences a node keeps apart. Older ones count as covering all keys.
+	maxPrefixFences = 256
+	// maxFencedPrefix is how many bytes of its prefix a fence keeps.
+	maxFencedPrefix = 1 << 10
+)
 
 // prefixFence records that a delete by prefix was about to succeed.
 type prefixFence struct {
@@ -46,7 +51,7 @@ func (n *Node) FencePrefix(prefix []byte, now health.Instant) {
 		n.prefixFences = slices.Delete(n.prefixFences, 0, 1)
 		n.prefixFences[0].prefix = nil
 	}
-	n.prefixFences = append(n.prefixFences, prefixFence{bytes.Clone(prefix), n.now})
+	n.prefixFences = append(n.prefixFences, prefixFence{bytes.Clone(prefix[:min(len(prefix), maxFencedPrefix)]), n.now})
 }
 
 // checkFences returns partition.ErrFenced if the operation may be left over from a delete by prefix that has ended.

@@ -43,3 +43,11 @@ func TestDeleteByPrefixIsRejectedIfItsCursorMayPrecedeAFence(t *testing.T) {
 		}
 	}
 }
+
+func TestFenceKeepsOnlyTheStartOfLongPrefix(t *testing.T) {
+	n := newServingPrimary(onePartition(1))
+	n.FencePrefix(make([]byte, 100<<10), start)
+	if got := len(n.prefixFences[0].prefix); got != maxFencedPrefix {
+		t.Errorf("the fence keeps %d bytes, want %d", got, maxFencedPrefix)
+	}
+}
