@@ -2,8 +2,10 @@ package node
 
 import (
 	"context"
+	"fmt"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
 // DeletePrefix implements kv.Table. It waits for the merges of joining nodes, whose keys it would otherwise miss.
@@ -13,6 +15,13 @@ func (t *table) DeletePrefix(ctx context.Context, d *partition.PrefixDelete) (de
 		return 0, err
 	}
 	defer t.gate.leave()
+
+	if d.Cluster != 0 && d.Cluster != mbr.Record.Cluster {
+		return 0, &kv.Error{Code: kv.Invalid, Err: fmt.Errorf("this delete by prefix began in the cluster %s, but this node is in the cluster %s",
+			d.Cluster, mbr.Record.Cluster)}
+	}
+	d.Cluster = mbr.Record.Cluster
+
 	if err := t.awaitMerges(ctx, mbr); err != nil {
 		return 0, err
 	}
