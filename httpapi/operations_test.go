@@ -206,6 +206,9 @@ func TestMultiplexedCallsAreCountedAndLoggedForTheirClient(t *testing.T) {
 			t.Errorf("counted %d reads and %d writes, want 1 and 2", loads["read"].Requests, loads["write"].Requests)
 		}
 		u, _ := o.server.Usage()
+		for i := range u.Clients {
+			u.Clients[i].Rate = math.Round(u.Clients[i].Rate * 10) // rates are averaged over 10 s
+		}
 		if !slices.Equal(u.Clients, []kv.Client{{Name: "web", Address: "pipe", Connections: 1, Rate: 3}}) {
 			t.Errorf("got the clients %+v, want only web, with its connection", u.Clients)
 		}
