@@ -103,28 +103,47 @@ func (s *sampler[K]) rates(now time.Time, minSamples int) map[K]float64 {
 		s.mask.Store(0)
 	}
 
-	// A rising load overwrites samples that still have weight. The older half of the ring is closest to them in time, so
-	// it stands in for them.
-	overwritten := s.total.rate(now)
-	for i := range s.samples {
-		overwritten -= s.samples[i].rate(now)
-	}
-	half := len(s.samples) / 2
-
 	counts := make(map[K]int)
 	rates := make(map[K]float64)
+	standIn := s.standInFactor(now)
 	for i := range s.samples {
-		one := &s.samples[(s.count+i)%len(s.samples)] // the oldest first
+		one := s.nthOldest(i)
 		if now.Sub(one.at) > sampleWindow {
 			continue
 		}
 		counts[one.of]++
 		rates[one.of] += one.rate(now)
-		if i < half {
-			rates[one.of] += max(0, overwritten) / float64(half)
+		if i < len(s.samples)/2 {
+			rates[one.of] += standIn * one.rate(now)
 		}
 	}
 
 	maps.DeleteFunc(rates, func(subject K, _ float64) bool { return counts[subject] < minSamples })
 	return rates
+}
+
+func (s *sampler[K]) nthOldest(n int) *sample[K] {
+	return &s.samples[(s.count+n)%len(s.samples)]
+}
+
+// standInFactor returns the rate of the overwritten samples, as a multiple of the rate of the ring's older half.
+//
+// A rising load overwrites samples that still have weight. The older half is closest to them in time, so it stands in for
+// them. It does so at most as if its own load had always run, or a light load would inherit the rate of an earlier heavy one.
+func (s *sampler[K]) standInFactor(now time.Time) float64 {
+	half := len(s.samples) / 2
+	overwritten, older := s.total.rate(now), 0.0
+	for i := range s.samples {
+		rate := s.nthOldest(i).rate(now)
+		overwritten -= rate
+		if i < half {
+			older += rate
+		}
+	}
+	if overwritten <= 0 || older == 0 {
+		return 0
+	}
+
+	span := s.nthOldest(half).at.Sub(s.nthOldest(0).at).Abs()
+	return min(overwritten/older, 1/math.Expm1(span.Seconds()/rateDecay.Seconds()))
 }

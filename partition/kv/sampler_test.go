@@ -93,3 +93,30 @@ func TestHotKeyRatesOfNodesAreComparableWhenLoadBegins(t *testing.T) {
 		})
 	}
 }
+
+// The samples of a light load overwrite those of a heavy one that has ended. They must not inherit its rate.
+func TestHotKeyDoesNotInheritRateOfEarlierLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := newService(kv.Config{})
+		readForOneSecond := func(key string, rate int) {
+			for range 100 {
+				for range rate / 100 {
+					_, _ = s.Key(kv.Caller{}, key, kv.ReadKeys)
+				}
+				time.Sleep(time.Second / 100)
+			}
+		}
+		for range 30 {
+			readForOneSecond("heavy", 10_000)
+		}
+		time.Sleep(11 * time.Second)
+		s.HotKeys() // notices the pause, and samples every operation again
+
+		for second := 1; second <= 30; second++ {
+			readForOneSecond("light", 200)
+			if got := s.HotKeys()["light"]; got > 300 {
+				t.Fatalf("after %d s of 200 reads a second: got the rate %.0f, want about 200 at most", second, got)
+			}
+		}
+	})
+}
