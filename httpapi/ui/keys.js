@@ -111,8 +111,9 @@ async function readList(page, enough) {
 		const response = await ask(page, {headers: {Accept: "application/x-ndjson", Prefer: "length=last-line"}, seconds: 30})
 		if (!response.ok) return {refused: await refusal(response), lines: []}
 		lines.push(...(await answered(response.text())).split("\n").filter(Boolean))
-		// A proxy may pass a broken response on as a short one.
-		if (response.headers.get("DHT-Length") === "last-line" && !/^{"length":\d+}$/.test(lines.pop())) throw new NoAnswer("The response was cut off")
+		// A proxy may pass a broken response on as a short one. It may also remove the header that announces the last line.
+		if (/^{"length":\d+}$/.test(lines.at(-1))) lines.pop()
+		else if (response.headers.get("DHT-Length") === "last-line") throw new NoAnswer("The response was cut off")
 		const next = response.headers.get("Link")?.match(/<(.+)>; rel="next"/)?.[1]
 		page = next && new URL(next, response.url)
 	} while (page && lines.length < enough)

@@ -170,7 +170,7 @@ func TestConsoleShowsSettingsThatDiffer(t *testing.T) {
 }
 
 // startConsoleProxy returns the URL of a proxy that serves the node under /store/. Like Apache, it rejects %2F in
-// paths and rewrites ETags.
+// paths and rewrites ETags. It also removes DHT-Length.
 func startConsoleProxy(t *testing.T, n *harness.Node) string {
 	t.Helper()
 	proxy := &httputil.ReverseProxy{
@@ -179,6 +179,7 @@ func startConsoleProxy(t *testing.T, n *harness.Node) string {
 			r.Out.Host = r.In.Host
 		},
 		ModifyResponse: func(resp *http.Response) error {
+			resp.Header.Del("DHT-Length")
 			if tag := resp.Header.Get("ETag"); tag != "" {
 				resp.Header.Set("ETag", "W/"+strings.TrimSuffix(tag, `"`)+`-gzip"`)
 			}
