@@ -98,6 +98,31 @@ func TestDelPrefixWithLiteralStarCanBeRepeated(t *testing.T) {
 	}
 }
 
+// The advice must lead to a delete even if no key is left, because only a delete stops the late requests of the first run.
+func TestDelPrefixAdviceAfterUnknownOutcomeFinishesTheDelete(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "put", "a/1", "v").Expect(t, "put", cli.ExitOK, "")
+	var steps atomic.Int32
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address})
+	forward.ModifyResponse = func(resp *http.Response) error {
+		if resp.Request.URL.Query().Get("cursor") != "" && steps.Add(1) == 1 {
+			resp.StatusCode = http.StatusBadRequest // the client does not retry that
+		}
+		return nil
+	}
+	proxy := httptest.NewServer(forward)
+	defer proxy.Close()
+
+	got := dht.At(proxy.URL).Run(t, "", "del", "--prefix", "a/", "--yes")
+	if got.Status != cli.ExitUnknownOutcome || !strings.Contains(got.Stderr, "run this again with --yes") {
+		t.Errorf("got %+v, want an unknown outcome, and the advice to use --yes", got)
+	}
+	n.Run(t, "", "del", "a/1")
+	if got := dht.At(proxy.URL).Run(t, "", "del", "--prefix", "a/", "--yes"); got.Status != cli.ExitOK || steps.Load() < 2 {
+		t.Errorf("the rerun got %+v after %d steps in all, want it to send a step", got, steps.Load())
+	}
+}
+
 func TestDelPrefixFinishesAfterLostResponse(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	n.Run(t, "", "put", "a/1", "v").Expect(t, "put", cli.ExitOK, "")
