@@ -138,3 +138,30 @@ func TestConsoleReportsSuccessWhenSaveIsRepeatedAfterLostResponse(t *testing.T) 
 	f.Await("#told", "may be your earlier attempt")
 	harness.Verify(t, harness.Pairs{"k": "second"}, f.node)
 }
+
+// A renewal keeps the version, so the version does not prevent a second one.
+func TestConsoleDoesNotRenewTwiceWhenSaveIsRepeatedAfterLostResponse(t *testing.T) {
+	t.Parallel()
+	var losesResponses atomic.Bool
+	f := newRelayedEditor(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if losesResponses.Load() && isWrite(r) {
+			forward.ServeHTTP(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		}
+		forward.ServeHTTP(w, r)
+	})
+	f.write("PUT", "k", "\x00binary", "Content-Type", "application/cbor")
+	f.open("k")
+	f.Click("#change")
+	f.Fill("[name=ttl]", "1h")
+	losesResponses.Store(true)
+	f.Click("[name=save]")
+	f.Await("#told", "may have been saved")
+	losesResponses.Store(false)
+
+	f.write("PATCH", "k", "", "DHT-TTL", "1d")
+	f.Click("[name=save]")
+	f.Await("#told", "The TTL was changed since you opened it")
+	f.Click("[name=cancel]")
+	f.expectSaved("k", "\x00binary", "application/cbor", day)
+}
