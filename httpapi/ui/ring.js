@@ -32,7 +32,7 @@ async function loadRing(now) {
 	}
 	const text = await answered(response.text())
 	if (text === ringOf) return ""
-	ring = JSON.parse(text)
+	ring = await answered(Promise.try(JSON.parse, text)) // a proxy may pass a broken response on as a short one
 	// Behind a proxy, the ring may come from another node than the status.
 	ringOf = now && ring.cluster === status?.cluster && ring.version >= status.version ? now : text
 	ring.peers.sort((a, b) => a.name.localeCompare(b.name, "en", {numeric: true}))

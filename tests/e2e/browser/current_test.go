@@ -148,3 +148,19 @@ func TestConsoleLeavesGapInChartAndShowsRestartedNodeInMemory(t *testing.T) {
 	n.Restart()
 	p.AwaitTrue(fmt.Sprintf(`byID("peers").rows[0].id !== %q && document.querySelector("#peers .primaries").innerText.endsWith("4")`, id))
 }
+
+func TestConsoleKeepsCheckingHealthAfterRingIsCutOff(t *testing.T) {
+	t.Parallel()
+	var isWhole atomic.Bool
+	f := newRelayedEditor(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if r.URL.Path == "/dht/ring" && !isWhole.Load() {
+			cutResponse(w, r, forward)
+			return
+		}
+		forward.ServeHTTP(w, r)
+	})
+	f.Await("#verdict", "No answer")
+
+	isWhole.Store(true)
+	f.Await("#verdict", "Healthy")
+}
