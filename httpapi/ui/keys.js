@@ -323,6 +323,14 @@ browse.closest("section").onkeydown = event => {
 	stops[at + step]?.focus()
 }
 
+/**
+ * hasMovedOn reports whether the user has left the list of a prefix, or is typing. An Enter that is meant for a field would
+ * confirm a question that appears unexpectedly.
+ * @param {string} prefix
+ * @returns {boolean}
+ */
+const hasMovedOn = prefix => prefix !== viewed || byID("keys").hidden || document.activeElement.matches("input, textarea")
+
 byID("delete-all").onclick = async ({target: button}) => {
 	const prefix = listed, table = newTable(60)
 	if (!prefix || prefix !== viewed) return // another list is on its way
@@ -330,14 +338,14 @@ byID("delete-all").onclick = async ({target: button}) => {
 	button.disabled = true
 	try {
 		const keys = await table.count(clientKey(prefix), {signal: session.signal})
-		const isConfirmed = prefix === viewed && confirm(`Delete ${count(keys, "key")} that begin${keys === 1 ? "s" : ""} with ${name}? This cannot be undone.`)
-		if (!isConfirmed) return
+		if (hasMovedOn(prefix)) return notify(`Nothing was deleted, because you moved on while the keys that begin with ${name} were counted.`)
+		if (!confirm(`Delete ${count(keys, "key")} that begin${keys === 1 ? "s" : ""} with ${name}? This cannot be undone.`)) return
 
 		const progress = deleted => setText(notice, `Deleting the keys that begin with ${name}: ${inFigures(deleted)} so far…`)
 		progress(0)
 		const deleted = await table.deletePrefix(clientKey(prefix), {progress})
 		notify(`Deleted ${count(deleted, "key")} that began with ${name}.`)
-		if (prefix === listed && !isEdited()) location.hash = linkTo(above)
+		if (!hasMovedOn(prefix) && !isEdited()) location.hash = linkTo(above)
 	} catch (error) {
 		const outcome = error instanceof dht.Unknown ? "Some may have been deleted." : "Nothing was deleted."
 		notify(`Could not delete the keys that begin with ${name}: ${failureOf(error)}. ${outcome}`)

@@ -276,3 +276,30 @@ func TestConsoleEditsKeyThatIsNotUTF8BehindNginx(t *testing.T) {
 		p.Await("#text", value)
 	}
 }
+
+// An Enter that is meant for the editor would answer the question.
+func TestConsoleDoesNotAskToDeleteAllWhileUserTypes(t *testing.T) {
+	t.Parallel()
+	proceed := make(chan struct{})
+	f := newRelayedEditor(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if r.URL.Query().Has("count") {
+			select {
+			case <-proceed:
+			case <-r.Context().Done():
+			}
+		}
+		forward.ServeHTTP(w, r)
+	})
+	pairs := harness.Pairs{"a/1": "v", "a/2": "v"}
+	harness.Load(t, pairs, f.node)
+	f.StubConfirm(true)
+	f.Run(`location.hash = "#keys/a%2F/a%2F1"`)
+	f.Click("#delete-all")
+	f.Click("#change")
+	f.Fill("[name=text]", "draft")
+
+	close(proceed)
+	f.Await("#notices", "Nothing was deleted")
+	f.AwaitTrue(`asked === ""`)
+	harness.Verify(t, pairs, f.node)
+}
