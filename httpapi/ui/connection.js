@@ -129,14 +129,15 @@ async function refusal(response) {
 }
 
 /**
- * failureOf returns the reason in an error of the client, without the request and the outcome.
+ * failureOf returns the reason in an error of the client, without the request and the outcome. A node's "nothing took effect"
+ * goes too, because it covers only the last attempt.
  * @param {Error} error
  * @returns {string}
  */
 function failureOf(error) {
 	if (!(error instanceof dht.TableError)) return error.message // the client has refused an argument
 	if (error.status === 401 && error.code !== "no_token") return "The node does not know the token"
-	return explain(error.status, error.code, error.message.replace(/^.*? at https?:\S+: | \(status \d+\).*$/g, ""))
+	return explain(error.status, error.code, error.message.replace(/^.*? at https?:\S+: |[,;] nothing took effect| \(status \d+\).*$/g, ""))
 }
 
 /**

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/partition"
 	"pipelinedht/tests/e2e/internal/chromium"
 	"pipelinedht/tests/e2e/internal/webserver"
 	"pipelinedht/tests/harness"
@@ -164,4 +165,24 @@ func TestConsoleDoesNotRenewTwiceWhenSaveIsRepeatedAfterLostResponse(t *testing.
 	f.Await("#told", "The TTL was changed since you opened it")
 	f.Click("[name=cancel]")
 	f.expectSaved("k", "\x00binary", "application/cbor", day)
+}
+
+func TestConsoleDoesNotDenyEffectOfSaveWhoseRetryIsRefused(t *testing.T) {
+	t.Parallel()
+	var attempts atomic.Int32
+	f := newProxiedEditor(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if attempts.Add(1) == 1 {
+			forward.ServeHTTP(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		}
+		w.Header().Set("DHT-Error", "unavailable")
+		http.Error(w, partition.ErrUnavailable.Error()+": the primary is down", http.StatusServiceUnavailable)
+	})
+	f.write("PUT", "k", "old")
+	f.open("k")
+	f.Click("#change")
+	f.Fill("[name=text]", "mine")
+	f.Click("[name=save]")
+	f.Await("#told", "unavailable: the primary is down. The change may have been saved")
+	harness.Verify(t, harness.Pairs{"k": "mine"}, f.node)
 }
