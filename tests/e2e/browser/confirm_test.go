@@ -208,6 +208,8 @@ func TestConsoleKeepsLongListAfterSave(t *testing.T) {
 	f.Click("#change")
 	f.Fill("[name=text]", "saved")
 	f.Click("[name=save]")
+	f.Await("#text", "saved")
+	f.Run(`document.querySelector("#row-k350").scrollIntoView({block: "center"})`) // only rows on the screen load their values
 	f.Await("#row-k350 .preview", "saved")
 	f.AwaitTrue("list.rows.length === 360")
 }
