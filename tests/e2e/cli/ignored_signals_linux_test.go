@@ -13,7 +13,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// ignoredSignals returns the mask of ignored signals in the text of /proc/PID/status.
+// ignoredSignals returns the mask of ignored signals in the text of /proc/PID/status. It leaves out the real-time signals,
+// because make ignores the two that the C library reserves, and env cannot reset those.
 func ignoredSignals(t *testing.T, status string) uint64 {
 	t.Helper()
 	found := regexp.MustCompile(`SigIgn:\s*(\w+)`).FindStringSubmatch(status)
@@ -22,7 +23,7 @@ func ignoredSignals(t *testing.T, status string) uint64 {
 	}
 	mask, err := strconv.ParseUint(found[1], 16, 64)
 	must(t, err)
-	return mask
+	return mask & (1<<31 - 1)
 }
 
 const hangupAndInterrupt = 1<<(syscall.SIGHUP-1) | 1<<(syscall.SIGINT-1)
