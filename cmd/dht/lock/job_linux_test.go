@@ -171,3 +171,27 @@ func TestStoppedJobStartsNoStepButCleansUpAndEnds(t *testing.T) {
 		})
 	}
 }
+
+// If a process group loses its parent while a member is suspended, the kernel sends SIGHUP to the whole group. That would
+// end the cleanup of a member that is no longer a descendant of that parent.
+func TestOrphanInOwnProcessGroupFinishesItsCleanup(t *testing.T) {
+	harness.Need(t, "bash")
+	tree := &processTree{t: t, dir: t.TempDir()}
+	for name, script := range map[string]string{
+		"outer":  "for i in $(seq 30); do sleep 60 & done; bash ./group; :",
+		"group":  "set -m; sh ./leader; :",
+		"leader": "(sh ./orphan &); : >ready.leader; sleep 60; :",
+		"orphan": "sleep 60 & trap 'sleep 0.05 && : >cleaned.orphan; exit' TERM; : >ready.orphan; wait",
+	} {
+		harness.Must(t, os.WriteFile(filepath.Join(tree.dir, name), []byte(script), 0o600))
+	}
+	cmd := exec.Command("sh", "./outer")
+	cmd.Dir = tree.dir
+	j, _ := startObserved(t, cmd)
+	harness.Must(t, tree.await("ready", 2))
+
+	j.stop(t.Context())
+	if len(tree.files("cleaned")) != 1 {
+		t.Error("the orphan has not finished its cleanup")
+	}
+}

@@ -10,7 +10,7 @@ import (
 )
 
 // Positions in /proc/PID/stat, counted from the field after the name.
-const stateField, parentField, threadsField = 0, 1, 17
+const stateField, parentField, threadsField, startField = 0, 1, 17, 19
 
 // listProcesses returns all visible processes.
 func listProcesses() (all []processEntry) {
@@ -23,10 +23,11 @@ func listProcesses() (all []processEntry) {
 
 		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat")                 // empty if the process has exited
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])) // the name may contain anything
-		if len(fields) > threadsField {
+		if len(fields) > startField {
 			parent, _ := strconv.Atoi(fields[parentField])
+			started, _ := strconv.Atoi(fields[startField])
 			// The state is the main thread's, which may have exited alone.
-			all = append(all, processEntry{id, parent, fields[stateField] == "Z" && fields[threadsField] == "1"})
+			all = append(all, processEntry{id, parent, started, fields[stateField] == "Z" && fields[threadsField] == "1"})
 		}
 	}
 	return all
