@@ -19,6 +19,9 @@ func runMishaps(w *world, m *machines) error {
 	}
 
 	o := newOperator(m, w.random("operator"))
+	if w.upgrades {
+		o.finishUpgrade()
+	}
 	o.write(o.names[0], numbered("kept", 100)...)
 	for _, mishap := range []struct {
 		happens bool
@@ -49,6 +52,18 @@ func runMishapsAlone(t *testing.T, w *world) (violation error) {
 		violation = runMishaps(w, m)
 	})
 	return violation
+}
+
+// finishUpgrade restarts the nodes that the faults have left on the previous release. The survivors of a recovery must run
+// the same release, and no typed step says so.
+func (o *operator) finishUpgrade() {
+	for _, name := range o.names {
+		if p, _ := o.c.node(name).Ring().PeerNamed(name); p.Level < partition.NewestLevel {
+			o.machines.shutDown(name)
+			o.start(name)
+			o.repair()
+		}
+	}
 }
 
 func (w *world) hasMishaps() bool {
