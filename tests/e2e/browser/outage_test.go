@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/partition"
 	"pipelinedht/tests/e2e/internal/chromium"
 	"pipelinedht/tests/e2e/internal/webserver"
 	"pipelinedht/tests/harness"
@@ -176,7 +175,7 @@ func TestConsoleDoesNotDenyEffectOfSaveWhoseRetryIsRefused(t *testing.T) {
 			panic(http.ErrAbortHandler)
 		}
 		w.Header().Set("DHT-Error", "unavailable")
-		http.Error(w, partition.ErrUnavailable.Error()+": the primary is down", http.StatusServiceUnavailable)
+		http.Error(w, "unavailable, nothing took effect: the primary is down", http.StatusServiceUnavailable)
 	})
 	f.write("PUT", "k", "old")
 	f.open("k")
