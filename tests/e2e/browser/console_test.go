@@ -421,6 +421,7 @@ func TestConsoleShowsImages(t *testing.T) {
 	p.AwaitTrue("byID('picture').naturalWidth === 30")
 
 	p.Click("#new")
+	p.AwaitTrue("!editor.hidden") // unlike a user, a script can choose a file before the editor opens
 	p.Run(fmt.Sprintf(`{
 		const files = new DataTransfer()
 		files.items.add(new File([Uint8Array.from(atob(%q), byte => byte.charCodeAt(0))], "logo.png", {type: "image/png"}))
