@@ -60,7 +60,7 @@ func (c *cluster) expectNoDivergence() {
 
 // offerSnapshot returns the result of the follower's check of a snapshot of the leader's state, said to end at index.
 func offerSnapshot(follower, leader *Raft, from partition.NodeID, index uint64) error {
-	request := &raft.InstallSnapshotRequest{RPCHeader: raft.RPCHeader{ID: []byte(serverID(from))}, LastLogIndex: index}
+	request := &raft.InstallSnapshotRequest{ID: []byte(serverID(from)), LastLogIndex: index}
 	return follower.guard.CheckSnapshot(request, seal(&State{Map: leader.Map()}))
 }
 

@@ -183,8 +183,7 @@ func TestProposeReturnsRefusal(t *testing.T) {
 			if !errors.Is(err, ErrNameTaken) {
 				t.Errorf("node %v: %v", r.cfg.Self, err)
 			}
-			var refusal Refusal
-			if !errors.As(err, &refusal) {
+			if _, ok := errors.AsType[Refusal](err); !ok {
 				t.Errorf("node %v: %v is no Refusal", r.cfg.Self, err)
 			}
 			if err := r.Propose(c.ctx(10*time.Second), &Departing{5}); !errors.Is(err, ErrNotAlone) {

@@ -20,7 +20,7 @@ import (
 func parseGroup(text string) *group {
 	g := &group{self: 1}
 	traits := make(map[partition.NodeID]string)
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		word, zone, _ := strings.Cut(word, "@")
 		id, rest := partition.NodeID(word[0]-'0'), word[1:]
 		traits[id] = rest

@@ -135,7 +135,7 @@ func TestPlanFindsAugmentingPaths(t *testing.T) {
 		{"the rounded-up share must move to another node", 5, 4, table{{b, e}, {e, b, c}, {a, e, c, b}, {}}, 7},
 	} {
 		t.Run(x.name, func(t *testing.T) {
-			w := &testMap{Map: partition.Map{Settings: partition.Settings{Replicas: x.replicas}}}
+			w := &testMap{Settings: partition.Settings{Replicas: x.replicas}}
 			for _, id := range []partition.NodeID{a, b, c, d, e}[:x.nodes] {
 				w.Peers = append(w.Peers, partition.Peer{ID: id})
 			}

@@ -23,7 +23,7 @@ func TestBatchOfWritesRejectsIdempotencyKey(t *testing.T) {
 			io.WriteString(w, `{"status":200}`+"\n")
 		})
 		got := errors.New("no result")
-		for _, err := range c.Batch(ctx, slices.Values([]record.Operation{{Op: op, Record: record.Record{Key: "k"}}})) {
+		for _, err := range c.Batch(ctx, slices.Values([]record.Operation{{Op: op, Key: "k"}})) {
 			got = err
 		}
 		if !errors.Is(got, want) {

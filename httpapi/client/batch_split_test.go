@@ -33,7 +33,7 @@ func withSplitCluster(t *testing.T, size int, test func(t *testing.T, s *splitCl
 		network := NewPipeNetwork(t)
 		l := &layout{cluster: "c", primaries: make([]atomic.Pointer[member], size)}
 		for p := range size {
-			m := &member{Peer: Peer{Address: network.Serve(s)}}
+			m := &member{Address: network.Serve(s)}
 			m.usable.Store(true)
 			l.primaries[p].Store(m)
 		}

@@ -34,9 +34,9 @@ func TestBatchSplitsRequestsAndRenumbersLines(t *testing.T) {
 	var failed []int
 	results := 0
 	for a, err := range c.Batch(t.Context(), slices.Values([]record.Operation{
-		{Record: record.Record{Key: "a", Value: large}}, {Op: "delete", Record: record.Record{Key: "b"}, IfMatch: "7"},
-		{Record: record.Record{Key: "c", Value: large}}, {Record: record.Record{Key: "d", Value: large}},
-		{Op: "get", Record: record.Record{Key: "e"}}, {Op: "get", Record: record.Record{Key: "f"}},
+		{Key: "a", Value: large}, {Op: "delete", Key: "b", IfMatch: "7"},
+		{Key: "c", Value: large}, {Key: "d", Value: large},
+		{Op: "get", Key: "e"}, {Op: "get", Key: "f"},
 	})) {
 		if err != nil {
 			t.Fatal(err)
@@ -86,7 +86,7 @@ func TestInterruptedBatchYieldsPartialResultsAndError(t *testing.T) {
 func TestBatchRoundsTTLUp(t *testing.T) {
 	var got recordedRequest
 	c := fakeNodeClient(t, recordRequest(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, "{\"status\":200}\n") }))
-	for range c.Batch(t.Context(), slices.Values([]record.Operation{{Record: record.Record{Key: "k", TTL: 1400 * time.Millisecond}}})) {
+	for range c.Batch(t.Context(), slices.Values([]record.Operation{{Key: "k", TTL: 1400 * time.Millisecond}})) {
 	}
 	if want := `{"key":"k","ttl":2}` + "\n"; got.body != want {
 		t.Errorf("sent %q, want %q", got.body, want)

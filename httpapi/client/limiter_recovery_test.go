@@ -37,7 +37,7 @@ func (n *limitedNode) addWork(d time.Duration) time.Duration {
 func (n *limitedNode) call(int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	t := &ticket{waiter: waiter{timeout: time.Second}}
+	t := &ticket{timeout: time.Second}
 	if err := n.limiter.enter(ctx, t); err != nil {
 		return err
 	}

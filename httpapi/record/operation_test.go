@@ -13,7 +13,7 @@ import (
 
 func TestOperationAddRoundTrip(t *testing.T) {
 	lowest, by := int64(-1<<63), int64(0)
-	want := record.Operation{Op: "add", Record: record.Record{Key: "k", TTL: time.Minute}, By: &by, Min: &lowest}
+	want := record.Operation{Op: "add", Key: "k", TTL: time.Minute, By: &by, Min: &lowest}
 	var text bytes.Buffer
 	w := bufio.NewWriter(&text)
 	want.Write(w)
@@ -27,7 +27,7 @@ func TestOperationAddRoundTrip(t *testing.T) {
 func TestOperationWithExpiredTTLIsRejected(t *testing.T) {
 	var text bytes.Buffer
 	w := bufio.NewWriter(&text)
-	o := record.Operation{Record: record.Record{Key: "k", Value: []byte("v"), TTL: -5 * time.Second}}
+	o := record.Operation{Key: "k", Value: []byte("v"), TTL: -5 * time.Second}
 	o.Write(w)
 	w.Flush()
 	if _, err := record.ParseOperation(text.Bytes()); err == nil || !strings.Contains(err.Error(), "invalid ttl") {
@@ -38,7 +38,7 @@ func TestOperationWithExpiredTTLIsRejected(t *testing.T) {
 func TestKeepTTLOptionSurvivesEncodingAndParsing(t *testing.T) {
 	var text bytes.Buffer
 	w := bufio.NewWriter(&text)
-	o := record.Operation{Record: record.Record{Key: "k", Value: []byte("v"), TTL: time.Minute}, KeepTTL: true}
+	o := record.Operation{Key: "k", Value: []byte("v"), TTL: time.Minute, KeepTTL: true}
 	o.Write(w)
 	w.Flush()
 	if got, err := record.ParseOperation(text.Bytes()); err != nil || !got.KeepTTL || got.TTL != 0 {

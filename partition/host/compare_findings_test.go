@@ -9,7 +9,7 @@ import (
 // Operators paste the logged key into commands such as "dht get --encoded KEY", which decodes it with url.PathUnescape.
 func TestLoggedKeyIsSafeToPasteIntoShell(t *testing.T) {
 	logged := func(key string) string {
-		f := finding{disputedKey: disputedKey{key: key}}
+		f := finding{key: key}
 		attrs := f.logAttrs()
 		return attrs[len(attrs)-1].(string)
 	}

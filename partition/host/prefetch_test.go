@@ -51,7 +51,7 @@ func TestMultiKeyRequestsReadDiskConcurrently(t *testing.T) {
 			"a follower's deletes": func() {
 				deletes := make([]replica.Write, 2000)
 				for i := range deletes {
-					e := partition.Entry{LogRecord: partition.LogRecord{Kind: partition.EntryDelete, Key: n.key(7 * i)}}
+					e := partition.Entry{Kind: partition.EntryDelete, Key: n.key(7 * i)}
 					deletes[i] = replica.Write{Partition: n.partitionOf(string(e.Key)), Entries: []partition.Entry{e}}
 				}
 				n.node(1).committer.prefetch(deletes)

@@ -131,10 +131,10 @@ func TestReadAheadIsInvalidatedByWrites(t *testing.T) {
 	const slot = 1
 	key := []byte("k")
 	entry := func(kind partition.EntryKind, key []byte) []partition.Entry {
-		return []partition.Entry{{LogRecord: partition.LogRecord{Kind: kind, Key: key}}}
+		return []partition.Entry{{Kind: kind, Key: key}}
 	}
 	newRange := func() *cachedRange {
-		return &cachedRange{keyRange: keyRange{from: key}, slot: slot, records: []cachedRecord{{key: key}}}
+		return &cachedRange{from: key, slot: slot, records: []cachedRecord{{key: key}}}
 	}
 
 	for name, tt := range map[string]struct {

@@ -234,7 +234,7 @@ func TestDeltaForInSyncReplicaFitsOneMessage(t *testing.T) {
 					Op: partition.OpID{Node: math.MaxUint64, Incarnation: 1 << 20, Counter: 1 << 40},
 				})
 				chunk.Values = append(chunk.Values, partition.KeyState{
-					Key: key, Found: true, Record: partition.Record{Timestamp: math.MaxUint64 >> 1, Value: value},
+					Key: key, Found: true, Timestamp: math.MaxUint64 >> 1, Value: value,
 				})
 			}
 			if got, limit := len(slices.Concat(replica.EncodeMessage(chunk)...)), partition.Bulk.MaxBody(); got > limit {

@@ -20,7 +20,7 @@ func TestExpiryIndexPruningContinuesPastLockedKey(t *testing.T) {
 		slot := h.replicas.slot(0)
 		b := h.cfg.Store.NewBatch()
 		put := func(key []byte, expires partition.Time) {
-			b.Put(slot, partition.KeyState{Key: key, Found: true, Record: partition.Record{Timestamp: 1, Expires: expires}})
+			b.Put(slot, partition.KeyState{Key: key, Found: true, Timestamp: 1, Expires: expires})
 		}
 		put([]byte("locked"), 1)
 		put(txn.IntentKey([]byte("locked")), 0)
@@ -57,7 +57,7 @@ func TestExpiryIndexKeepsStaleEntryThatDelayedWriteMayNeed(t *testing.T) {
 
 		b := h.cfg.Store.NewBatch()
 		for _, expires := range []partition.Time{now - 1, 0} {
-			b.Put(h.replicas.slot(0), partition.KeyState{Key: []byte("k"), Found: true, Record: partition.Record{Timestamp: 1, Expires: expires}})
+			b.Put(h.replicas.slot(0), partition.KeyState{Key: []byte("k"), Found: true, Timestamp: 1, Expires: expires})
 		}
 		succeed(t, b.Commit())
 

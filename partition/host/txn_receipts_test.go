@@ -17,7 +17,7 @@ func TestSweepKeepsConcurrentlyReplacedReceipt(t *testing.T) {
 		defer closeAll()
 		succeed(t, write(h, "k"))
 		store := func(name txn.Name, expires partition.Time) {
-			receipt := partition.KeyState{Key: name.ReceiptKey(), Found: true, Record: partition.Record{Timestamp: 1, Expires: expires}}
+			receipt := partition.KeyState{Key: name.ReceiptKey(), Found: true, Timestamp: 1, Expires: expires}
 			h.committer.betweenCommits(t.Context(), func() {
 				succeed(t, h.committer.add(&replica.Write{Chunk: &replica.Chunk{Values: []partition.KeyState{receipt}}}))
 				succeed(t, h.committer.commit())
@@ -61,7 +61,7 @@ func TestDeletionOfExpiredTransactionReceiptsKeepsUpWithCommits(t *testing.T) {
 		b := h.cfg.Store.NewBatch()
 		for i := range commits * receiptsPerCommit {
 			name := txn.Name{byte(i >> 8), byte(i)}
-			b.Put(slot, partition.KeyState{Key: name.ReceiptKey(), Found: true, Record: partition.Record{Timestamp: 1, Expires: 1}})
+			b.Put(slot, partition.KeyState{Key: name.ReceiptKey(), Found: true, Timestamp: 1, Expires: 1})
 		}
 		succeed(t, b.Commit())
 

@@ -9,7 +9,7 @@ import (
 )
 
 func put(key string) *kv.BatchOp {
-	return &kv.BatchOp{Key: key, Request: partition.Request{Op: partition.Op{Kind: partition.OpPut}}}
+	return &kv.BatchOp{Key: key, Op: partition.Op{Kind: partition.OpPut}}
 }
 
 func TestBatchSkipsLaterWritesToKeyAfterWriteWithUnknownOutcome(t *testing.T) {

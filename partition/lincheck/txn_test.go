@@ -13,7 +13,7 @@ import (
 // blind put of c, and a check of d.
 func txnOf(called, returned time.Duration, status Status, ops string) *Txn {
 	t := &Txn{Called: called, Returned: returned, Status: status}
-	for _, text := range strings.Fields(ops) {
+	for text := range strings.FieldsSeq(ops) {
 		op, result := Op{Kind: Read, Key: text[:1]}, Value{}
 		switch rest := text[2:]; text[1] {
 		case '=':

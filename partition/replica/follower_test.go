@@ -26,7 +26,7 @@ func TestFollowerDoesNotAckEntriesOfEarlierTerm(t *testing.T) {
 	n, m := New(DefaultConfig(2, 1), nil, start), inSync(1, 2, 3)
 	m.Rows[0].Primary = 3
 	n.SetMap(m, start)
-	entry := partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: 1}}}
+	entry := partition.Entry{ID: partition.EntryID{Term: 10, Seq: 1}}
 	n.Receive(3, 1, &AppendBatch{[]Append{{Term: 10, Entries: []partition.Entry{entry}}}}, start)
 	m = inSync(1, 2)
 	m.Version, m.Rows[0].Epoch, m.Rows[0].Term = 11, 11, 11
@@ -39,7 +39,7 @@ func TestFollowerDoesNotAckEntriesOfEarlierTerm(t *testing.T) {
 func TestFollowerDoesNotResendOldAcksAfterSnapshot(t *testing.T) {
 	n, m := New(DefaultConfig(2, 1), nil, start), onePartition(1, 2)
 	n.SetMap(m, start)
-	entry := partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: 1}}}
+	entry := partition.Entry{ID: partition.EntryID{Term: 10, Seq: 1}}
 	n.Receive(1, 1, &AppendBatch{[]Append{{Term: 10, Entries: []partition.Entry{entry}}}}, start)
 	if got := highestAck(n); got != 1 {
 		t.Fatalf("%d entries are acknowledged, want 1", got)

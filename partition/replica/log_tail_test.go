@@ -56,7 +56,7 @@ func TestLogTailKeepsOrderAndFreesMemory(t *testing.T) {
 func TestLogTailSendsLargeEntryAlone(t *testing.T) {
 	w := logTail{}
 	for seq, size := range []int{10, 10, defaultLargeEntry, 10} {
-		w.push(partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 1, Seq: partition.Seq(seq + 1)}}, Value: make([]byte, size)})
+		w.push(partition.Entry{ID: partition.EntryID{Term: 1, Seq: partition.Seq(seq + 1)}, Value: make([]byte, size)})
 	}
 	var got []int
 	for after := partition.Seq(0); after < w.last(); {

@@ -11,7 +11,7 @@ import (
 // once it has the ChunkAck, and would count an older Ack for it.
 func TestFollowerSendsNoStaleAckAfterAcknowledgingSnapshot(t *testing.T) {
 	entry := func(seq partition.Seq) partition.Entry {
-		return partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: seq}, Kind: partition.EntryPut, Key: []byte("k")}}
+		return partition.Entry{ID: partition.EntryID{Term: 10, Seq: seq}, Kind: partition.EntryPut, Key: []byte("k")}
 	}
 	first := entry(1)
 
@@ -116,7 +116,7 @@ func TestReplicaBuiltFromSnapshotRecognizesEntriesLostInRollback(t *testing.T) {
 func TestReceivedChunkBytesCountAsPendingUntilStored(t *testing.T) {
 	n := New(DefaultConfig(2, 1), nil, start)
 	n.SetMap(onePartition(1, 2), start)
-	values := []partition.KeyState{{Key: []byte("k"), Found: true, Record: partition.Record{Value: make([]byte, 999)}}}
+	values := []partition.KeyState{{Key: []byte("k"), Found: true, Value: make([]byte, 999)}}
 	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Head: &partition.TransferHead{Reset: true}, Values: values}, start)
 	for range 2 { // the second one is a duplicate
 		n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Index: 1, Values: values}, start)

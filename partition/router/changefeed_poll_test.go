@@ -127,7 +127,7 @@ func TestPollForManyLongPrefixesFitsMessageSizeLimit(t *testing.T) {
 }
 
 func TestEventTTLDecreasesWhileQueued(t *testing.T) {
-	e := fetchedEvent{Event: partition.Event{Item: partition.Listed{TTL: time.Minute}}}
+	e := fetchedEvent{Item: partition.Listed{TTL: time.Minute}}
 	for waited, want := range map[time.Duration]time.Duration{20 * time.Second: 40 * time.Second, time.Hour: time.Millisecond} {
 		if got := e.at(e.fetchedAt.Add(waited)).Item.TTL; got != want {
 			t.Errorf("after %v the TTL is %v, want %v", waited, got, want)

@@ -20,7 +20,7 @@ func (s *subscription) keepResponse(prefix string, limit int) {
 
 	q.req.Closed = 2
 	q.req.Parts[0].MoveTo(partition.EntryID{Term: 1, Seq: 11})
-	q.req.Parts[0].Changes = []rpc.Change{{Listed: partition.Listed{Key: []byte(prefix + "ey")}, Seq: 11}}
+	q.req.Parts[0].Changes = []rpc.Change{{Key: []byte(prefix + "ey"), Seq: 11}}
 	q.readResponse(nil, 1)
 	p.recent.keep(q, limit)
 }

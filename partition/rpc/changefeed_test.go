@@ -17,7 +17,7 @@ func TestPollWithSeveralPrefixesHasStableWireFormat(t *testing.T) {
 	}
 
 	sent.Parts[0].MoveTo(partition.EntryID{Term: 3, Seq: 9})
-	sent.Parts[0].Changes = []Change{{Listed: partition.Listed{Key: []byte("ab"), Record: partition.Record{Value: []byte("v")}}, Seq: 8}}
+	sent.Parts[0].Changes = []Change{{Key: []byte("ab"), Record: partition.Record{Value: []byte("v")}, Seq: 8}}
 	response := join(EncodeResponse(sent, nil))
 	if err := DecodeResponse(got, response); err != nil || !reflect.DeepEqual(got, sent) {
 		t.Errorf("%+v comes back as %+v, %v", sent, got, err)

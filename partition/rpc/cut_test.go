@@ -11,8 +11,8 @@ import (
 func TestCutRequestsKeepEveryField(t *testing.T) {
 	for _, want := range []Call{
 		&CutStep{Kind: ReserveCut, Cut: 1<<63 | 1, Partitions: []partition.ID{0, 3, 1023}},
-		&CutPage{Cut: 7, SnapshotPage: SnapshotPage{Partition: 700, Prefix: []byte("a/"), After: []byte("a/\xff"), MaxBytes: 1 << 16}},
-		&CutPage{Changes: true, Since: partition.EntryID{Term: 3, Seq: 900}, SnapshotPage: SnapshotPage{Prefix: []byte("a"), After: []byte("b")}},
+		&CutPage{Cut: 7, Partition: 700, Prefix: []byte("a/"), After: []byte("a/\xff"), MaxBytes: 1 << 16},
+		&CutPage{Changes: true, Since: partition.EntryID{Term: 3, Seq: 900}, Prefix: []byte("a"), After: []byte("b")},
 	} {
 		got, err := DecodeRequest(concatParts(EncodeRequest(want)))
 		if err != nil || !reflect.DeepEqual(got, want) {

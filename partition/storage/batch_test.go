@@ -20,7 +20,7 @@ var invalidChanges = map[string]struct {
 	"an entry twice":    {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(3, 5, "a", ""), 0) }, storage.ErrLogMismatch},
 	"a decreasing term": {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(2, 6, "a", ""), 0) }, storage.ErrLogMismatch},
 	"an entry without a kind": {func(b *storage.Batch, slot, empty storage.Slot) {
-		b.Append(slot, &partition.Entry{LogRecord: partition.LogRecord{ID: entryID(3, 6)}}, 0)
+		b.Append(slot, &partition.Entry{ID: entryID(3, 6)}, 0)
 	}, storage.ErrLogMismatch},
 	"a trim beyond the end":      {func(b *storage.Batch, slot, empty storage.Slot) { b.Trim(slot, 6) }, storage.ErrLogMismatch},
 	"an unknown slot":            {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(99, put(3, 1, "a", ""), 0) }, storage.ErrNoReplica},
@@ -131,9 +131,9 @@ var transferSteps = []struct {
 	}, "log 1 to 4/4 terms [{2 1} {4 3}] stamp 2000 commit 3 missing everything=false after=2 keys=[\"c\"]",
 		"\"a\"@1001 = \"1\"\n\"b\"@1002 = \"2\"\n\"c\"@1003 = \"3\"\n2/1 \"a\"\n2/2 \"b\"\n4/3 \"d\"\n4/4 \"b\"\n"},
 	{"the values arrive", false, func(b *storage.Batch, slot storage.Slot) {
-		b.Put(slot, partition.KeyState{Key: []byte("b"), Found: true, Record: partition.Record{Timestamp: 1004, Tombstone: true}})
+		b.Put(slot, partition.KeyState{Key: []byte("b"), Found: true, Timestamp: 1004, Tombstone: true})
 		b.Put(slot, partition.KeyState{Key: []byte("c")})
-		b.Put(slot, partition.KeyState{Key: []byte("d"), Found: true, Record: partition.Record{Timestamp: 1003, Value: []byte("4")}})
+		b.Put(slot, partition.KeyState{Key: []byte("d"), Found: true, Timestamp: 1003, Value: []byte("4")})
 		b.SetMissing(slot, nil)
 	}, "log 1 to 4/4 terms [{2 1} {4 3}] stamp 2000 commit 3",
 		"\"a\"@1001 = \"1\"\n\"b\"@1004 deleted\n\"d\"@1003 = \"4\"\n2/1 \"a\"\n2/2 \"b\"\n4/3 \"d\"\n4/4 \"b\"\n"},
@@ -144,7 +144,7 @@ var transferSteps = []struct {
 			Position: partition.Position{Last: entryID(8, 52), LogStart: 51, Timestamp: 1500, Commit: 51,
 				Terms: []partition.TermStart{{Term: 6, First: 40}, {Term: 8, First: 52}}},
 		})
-		b.Put(slot, partition.KeyState{Key: []byte("x"), Found: true, Record: partition.Record{Timestamp: 1051, Value: []byte("5")}})
+		b.Put(slot, partition.KeyState{Key: []byte("x"), Found: true, Timestamp: 1051, Value: []byte("5")})
 		b.SetMissing(slot, &partition.Missing{Everything: true})
 	}, "log 51 to 8/52 terms [{6 50} {8 52}] stamp 1500 commit 51 missing everything=true after=0 keys=[]",
 		"\"x\"@1051 = \"5\"\n6/51 \"x\"\n8/52 \"y\"\n"},
@@ -154,7 +154,7 @@ var transferSteps = []struct {
 			Position: partition.Position{Last: entryID(8, 60), LogStart: 61, Timestamp: 1600, Commit: 60,
 				Terms: []partition.TermStart{{Term: 8, First: 52}}},
 		})
-		b.Put(slot, partition.KeyState{Key: []byte("z"), Found: true, Record: partition.Record{Timestamp: 1060}})
+		b.Put(slot, partition.KeyState{Key: []byte("z"), Found: true, Timestamp: 1060})
 	}, "log 61 to 8/60 terms [{8 60}] stamp 1600 commit 60", "\"z\"@1060 = \"\"\n"},
 	{"an append after the transfer", false, func(b *storage.Batch, slot storage.Slot) { b.Append(slot, put(9, 61, "a", "6"), 60) },
 		"log 61 to 9/61 terms [{8 60} {9 61}] stamp 1600 commit 60", "\"a\"@1061 = \"6\"\n\"z\"@1060 = \"\"\n9/61 \"a\"\n"},
@@ -190,7 +190,7 @@ func TestEachTransferStepUpdatesReplicaDataAndLogPosition(t *testing.T) {
 
 func TestBatchRejectsChangesThatWouldCorruptReplica(t *testing.T) {
 	empty := &partition.TransferHead{Reset: true, Position: partition.PositionAfter(partition.EntryID{})}
-	withoutValue := partition.KeyState{Key: []byte("k"), Found: true, Record: partition.Record{Timestamp: 2000, LeftOut: 5}}
+	withoutValue := partition.KeyState{Key: []byte("k"), Found: true, Timestamp: 2000, LeftOut: 5}
 
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)

@@ -180,7 +180,7 @@ func TestDropGeneration(t *testing.T) {
 		t.Errorf("another generation's replica holds %q", got)
 	}
 	closeStore(t, s)
-	for _, line := range strings.Split(strings.TrimSpace(dumpDB(t, fs)), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(dumpDB(t, fs)), "\n") {
 		if slot := line[:16]; slot != "0000000000000000" && slot != fmt.Sprintf("%016x", uint64(kept)) {
 			t.Errorf("left behind: %s", line)
 		}

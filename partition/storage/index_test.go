@@ -48,7 +48,7 @@ func TestIndexLayoutOnDisk(t *testing.T) {
 	must(t, s.CreateIndex(8))
 	commit(t, s, func(b *storage.Batch) {
 		b.Drop(8, 0, dropped)
-		b.Put(slot, partition.KeyState{Key: []byte("t"), Found: true, Record: partition.Record{Expires: 9}})
+		b.Put(slot, partition.KeyState{Key: []byte("t"), Found: true, Expires: 9})
 	})
 	_, _, _, err := s.AdvanceIndex(1)
 	must(t, err)

@@ -25,7 +25,7 @@ func load(t testing.TB, s *storage.Store, slots []storage.Slot, prefix string, n
 	inBatches(t, s, n, func(b *storage.Batch, i int) {
 		value := make([]byte, size)
 		random.Read(value)
-		b.Put(slots[i%len(slots)], partition.KeyState{Key: nthKey(prefix, i), Found: true, Record: partition.Record{Timestamp: 1, Value: value}})
+		b.Put(slots[i%len(slots)], partition.KeyState{Key: nthKey(prefix, i), Found: true, Timestamp: 1, Value: value})
 	})
 }
 

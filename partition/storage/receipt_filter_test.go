@@ -20,7 +20,7 @@ func setReceipts(t *testing.T, s *storage.Store, slot storage.Slot, from, to int
 	t.Helper()
 	commit(t, s, func(b *storage.Batch) {
 		for i := from; i < to; i++ {
-			b.Put(slot, partition.KeyState{Key: []byte(receiptKey(i)), Found: found, Record: partition.Record{Timestamp: 1, Value: []byte("r")}})
+			b.Put(slot, partition.KeyState{Key: []byte(receiptKey(i)), Found: found, Timestamp: 1, Value: []byte("r")})
 		}
 	})
 }

@@ -90,7 +90,7 @@ func TestReadsSeeTransferredData(t *testing.T) {
 		slot = create(t, s, 1, 0)
 		commit(t, s, func(b *storage.Batch) {
 			b.BeginTransfer(slot, &partition.TransferHead{Reset: true, After: partition.EntryID{Term: 2, Seq: 9}, Position: at})
-			b.Put(slot, partition.KeyState{Key: []byte("kept"), Found: true, Record: partition.Record{Timestamp: 5000, Value: []byte("new")}})
+			b.Put(slot, partition.KeyState{Key: []byte("kept"), Found: true, Timestamp: 5000, Value: []byte("new")})
 		})
 		expect("after the snapshot", "kept", "new")
 		expect("after the snapshot", "gone", "-")

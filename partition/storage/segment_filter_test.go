@@ -16,7 +16,7 @@ import (
 )
 
 func valueOfSize(key string, size int) partition.KeyState {
-	return partition.KeyState{Key: []byte(key), Found: true, Record: partition.Record{Timestamp: 1, Value: make([]byte, size)}}
+	return partition.KeyState{Key: []byte(key), Found: true, Timestamp: 1, Value: make([]byte, size)}
 }
 
 // shrinkUntilUnread overwrites a large value with a small one, until such a write needs no read any more.

@@ -25,8 +25,8 @@ var (
 	sampleReceipt = Receipt{
 		Attempt: sampleID, Committed: true, Fingerprint: 0x0101, Partitions: []partition.ID{4, 1023},
 		Prepared: []Result{
-			{Outcome: partition.Outcome{Existed: true, Timestamp: 9}, Expires: 300, Value: []byte("old")},
-			{Outcome: partition.Outcome{Failed: true, NoNumber: true}, Value: []byte{}},
+			{Existed: true, Timestamp: 9, Expires: 300, Value: []byte("old")},
+			{Failed: true, NoNumber: true, Value: []byte{}},
 		},
 		Anchor: Result{Outcome: partition.Outcome{Timestamp: 10, Sum: -2}, Value: []byte{}},
 	}

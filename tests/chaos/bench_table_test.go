@@ -58,7 +58,7 @@ func TestResultsCountCallsByScheduledStartTime(t *testing.T) {
 
 func TestWriteOutageLastsUntilFaultEndsIfPutsNeverRecover(t *testing.T) {
 	r := emptyRecording()
-	r.calls[viaHTTP] = []callResult{{call: call{size: 1}, due: atSecond(1)}}
+	r.calls[viaHTTP] = []callResult{{size: 1, due: atSecond(1)}}
 	if got := r.longestPutGap(); got != 24*time.Second {
 		t.Errorf("got %v, want 24s", got)
 	}

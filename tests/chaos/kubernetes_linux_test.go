@@ -275,10 +275,10 @@ func TestKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
 	harness.Load(t, pairs, k.nodes()...)
 	k.stopAll()
 	k.startAll(volumes)
-	for i := len(volumes) - 1; i >= 0; i-- {
+	for i, volume := range slices.Backward(volumes) {
 		at := slices.IndexFunc(k.pods, func(p *pod) bool { return p.Name == fmt.Sprint("dht-", i) })
 		harness.Must(t, k.pods[at].Stop())
-		k.start(i, volumes[i])
+		k.start(i, volume)
 		k.awaitReady()
 	}
 	harness.Verify(t, pairs, k.nodes()...)

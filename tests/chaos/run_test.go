@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -31,8 +32,8 @@ func (t *fakeTest) Errorf(format string, args ...any) {
 
 // runCleanups runs the cleanups in reverse order, as package testing does.
 func (t *fakeTest) runCleanups() {
-	for i := len(t.cleanups) - 1; i >= 0; i-- {
-		t.cleanups[i]()
+	for _, v := range slices.Backward(t.cleanups) {
+		v()
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 // blind put of c, and a check of d.
 func txnOf(called, returned time.Duration, status lincheck.Status, ops string) *lincheck.Txn {
 	t := &lincheck.Txn{Called: called, Returned: returned, Status: status}
-	for _, text := range strings.Fields(ops) {
+	for text := range strings.FieldsSeq(ops) {
 		op, result := lincheck.Op{Kind: lincheck.Read, Key: text[:1]}, lincheck.Value{}
 		switch rest := text[2:]; text[1] {
 		case '=':

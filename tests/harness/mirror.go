@@ -121,7 +121,7 @@ func (m *Mirror) apply(e *event) {
 		m.keys[e.Key] = mirrorEntry{Record: e.Record, partition: *e.Partition}
 	case "delete":
 		m.changes++
-		m.keys[e.Key] = mirrorEntry{Record: Record{Key: e.Key, ETag: before.ETag}, partition: *e.Partition, deleted: true}
+		m.keys[e.Key] = mirrorEntry{Key: e.Key, ETag: before.ETag, partition: *e.Partition, deleted: true}
 	case "reset":
 		m.resets++
 		for key, entry := range m.keys {

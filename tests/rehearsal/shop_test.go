@@ -139,9 +139,9 @@ func (s *shop) transfer(ctx context.Context, n int) error {
 	source, target, amount := account(shuffled[0]), account(shuffled[1]), 1+rand.Int64N(50)
 	key, entry := fmt.Sprint("shop/transfers/go/", n), fmt.Sprintf("%s %s %d", source, target, amount)
 	_, err := s.Atomic(ctx, []record.Operation{
-		{Op: "add", Record: record.Record{Key: source}, By: new(-amount), Min: new(int64(0))},
-		{Op: "add", Record: record.Record{Key: target}, By: &amount},
-		{Op: "put", Record: record.Record{Key: key, Value: []byte(entry)}},
+		{Op: "add", Key: source, By: new(-amount), Min: new(int64(0))},
+		{Op: "add", Key: target, By: &amount},
+		{Op: "put", Key: key, Value: []byte(entry)},
 	})
 	var refused *client.CheckError
 	switch {
@@ -156,7 +156,7 @@ func (s *shop) transfer(ctx context.Context, n int) error {
 func (s *shop) audit(ctx context.Context) error {
 	var reads []record.Operation
 	for i := range accounts {
-		reads = append(reads, record.Operation{Op: "get", Record: record.Record{Key: account(i)}})
+		reads = append(reads, record.Operation{Op: "get", Key: account(i)})
 	}
 	balances, err := s.Atomic(ctx, reads)
 	if err != nil {
@@ -179,7 +179,7 @@ func (s *shop) audit(ctx context.Context) error {
 // order creates a key, which must appear in a listing immediately and in the watch's cache soon afterwards.
 func (s *shop) order(ctx context.Context, n int) error {
 	key := fmt.Sprintf("shop/orders/go/%06d", n)
-	if _, err := s.Put(ctx, key, fmt.Append(nil, n), client.PutOptions{Condition: client.Condition{IfAbsent: true}}); err != nil {
+	if _, err := s.Put(ctx, key, fmt.Append(nil, n), client.PutOptions{IfAbsent: true}); err != nil {
 		return err
 	}
 	fmt.Println("wrote", key, n)

@@ -28,9 +28,8 @@ func TestCorruptPEMBlockIsReportedWithItsLineNumber(t *testing.T) {
 	} {
 		f := File{Path: "ca.crt", Text: []byte(c.text)}
 		all, err := f.Certificates()
-		var fault *FileError
 		line := 0
-		if errors.As(err, &fault) {
+		if fault, ok := errors.AsType[*FileError](err); ok {
 			line = fault.Line
 		}
 		if len(all) != c.count || line != c.line || (err == nil) != (c.line == 0) {

@@ -81,7 +81,7 @@ func (w lineWriter) Write(line []byte) (int, error) {
 func TestContinuousBackupRetriesFailuresAndExitsOnLockLoss(t *testing.T) {
 	t.Parallel()
 	n, dir := dht.StartNode(t, nil), t.TempDir()
-	for _, key := range strings.Split("abcdefgh", "") {
+	for key := range strings.SplitSeq("abcdefgh", "") {
 		n.Run(t, "", "put", key, "1").Expect(t, "put", cli.ExitOK, "")
 	}
 

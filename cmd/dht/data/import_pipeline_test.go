@@ -98,7 +98,7 @@ func (c *slowCluster) importRows(count int, change func(line int, op *record.Ope
 		buffer := make([]byte, importBatchBytes/rowsPerBatch, importBatchBytes)
 		for line := 1; line <= count && err == nil; line++ {
 			buffer[0] = byte(line)
-			row := importfile.Row{Position: importfile.Position{Line: line}}
+			row := importfile.Row{Line: line}
 			row.Op.Record = record.Record{Key: strconv.Itoa(line), Value: buffer, Version: uint64(line)}
 			change(line, &row.Op)
 			err = p.add(&row)
@@ -130,16 +130,16 @@ func TestPipelineSendsOnlyLastOfRepeatedPlainPuts(t *testing.T) {
 	})
 
 	for i, op := range []record.Operation{
-		{Record: record.Record{Key: "a"}},
-		{Record: record.Record{Key: "b"}},
-		{Record: record.Record{Key: "a"}}, // replaces line 1
-		{Record: record.Record{Key: "a"}, IfMatch: "*"},
-		{Record: record.Record{Key: "a"}},
-		{Record: record.Record{Key: "a"}},             // replaces line 5
-		{Record: record.Record{Key: "b", Type: "\n"}}, // fails, so line 2 must be written
+		{Key: "a"},
+		{Key: "b"},
+		{Key: "a"}, // replaces line 1
+		{Key: "a", IfMatch: "*"},
+		{Key: "a"},
+		{Key: "a"},             // replaces line 5
+		{Key: "b", Type: "\n"}, // fails, so line 2 must be written
 	} {
 		op.Value = []byte(strconv.Itoa(i + 1))
-		if err := p.add(&importfile.Row{Position: importfile.Position{Line: i + 1}, Op: op}); err != nil {
+		if err := p.add(&importfile.Row{Line: i + 1, Op: op}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -28,7 +28,7 @@ func TestRepositoryRejectsStaleCloneButAcceptsRelabelledCluster(t *testing.T) {
 		"old disks without a label":    {earlier: "production", cut: cutOf("", behind)},
 		"old disks with a first label": {earlier: "", cut: cutOf("production", behind)},
 	} {
-		next := &plan{AddOptions: AddOptions{Full: c.full}}
+		next := &plan{Full: c.full}
 		for label := range strings.SplitSeq(c.earlier, ",") {
 			next.latest = next.manifestFor(cutOf(label, latest))
 		}

@@ -5,13 +5,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/partition"
 )
 
 func TestJoinTimestampIsClampedToClusterClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := remoteCluster{Info: joinrpc.Info{Timestamp: 1000}, askedAt: time.Now()}
+		c := remoteCluster{Timestamp: 1000, askedAt: time.Now()}
 		time.Sleep(50 * time.Microsecond)
 
 		for own, want := range map[partition.Timestamp]partition.Timestamp{300: 1000, 1030: 1030, 1700: 1050} {

@@ -45,7 +45,7 @@ func TestBatchesWaitingForLockDoNotBlockOtherBatches(t *testing.T) {
 		read := func(key string) error {
 			ctx, cancel := context.WithTimeout(c.ctx, 300*time.Millisecond)
 			defer cancel()
-			for _, err := range app.Batch(ctx, slices.Values([]record.Operation{{Op: "get", Record: record.Record{Key: key}}})) {
+			for _, err := range app.Batch(ctx, slices.Values([]record.Operation{{Op: "get", Key: key}})) {
 				if err != nil {
 					return err
 				}

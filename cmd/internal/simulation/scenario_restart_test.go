@@ -193,7 +193,7 @@ func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 }
 
 func contactsAt(addresses string) (contacts []admin.Contact) {
-	for _, a := range strings.Fields(addresses) {
+	for a := range strings.FieldsSeq(addresses) {
 		contacts = append(contacts, admin.Contact{Address: a})
 	}
 	return contacts

@@ -81,7 +81,7 @@ func startHistories(m *machines, r *rand.Rand) *histories {
 
 	// Each watcher reaches only one node, so that every node has to judge a checkpoint.
 	for _, name := range slices.Repeat(m.names, 2) {
-		w := &historyWatcher{watchLog: watchLog{name: "the watcher at " + name, prefix: watchedPrefix}}
+		w := &historyWatcher{name: "the watcher at " + name, prefix: watchedPrefix}
 		h.watchers = append(h.watchers, w)
 		c := m.c.clientThrough(name, func() bool { return !w.isAway.Load() })
 		m.c.tasks.Go(func() {

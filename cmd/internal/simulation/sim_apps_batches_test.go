@@ -18,7 +18,7 @@ const batchesToLearnRoutes = 120
 func getAll(ctx context.Context, c *client.Client, keys ...string) (results []record.Answer, err error) {
 	var gets []record.Operation
 	for _, key := range keys {
-		gets = append(gets, record.Operation{Op: "get", Record: record.Record{Key: key}})
+		gets = append(gets, record.Operation{Op: "get", Key: key})
 	}
 	for result, err := range c.Batch(ctx, slices.Values(gets)) {
 		if err != nil {

@@ -14,8 +14,8 @@ import (
 // an intent (a provisional write), unless world.hotKeyDecides is set.
 func purchase(buyer int) []record.Operation {
 	return []record.Operation{
-		{Record: record.Record{Key: fmt.Sprint("buyer/", buyer), Value: []byte("v")}},
-		{Record: record.Record{Key: "stock", Value: []byte("v")}},
+		{Key: fmt.Sprint("buyer/", buyer), Value: []byte("v")},
+		{Key: "stock", Value: []byte("v")},
 	}
 }
 

@@ -62,7 +62,7 @@ func (a *apps) putSessions(c *client.Client, keys []string) error {
 	value := bytes.Repeat([]byte("s"), 1000)
 	var puts []record.Operation
 	for _, key := range keys {
-		puts = append(puts, record.Operation{Op: "put", Record: record.Record{Key: key, Value: value, TTL: sessionTTL}})
+		puts = append(puts, record.Operation{Op: "put", Key: key, Value: value, TTL: sessionTTL})
 	}
 	for _, err := range c.Batch(a.load.ctx, slices.Values(puts)) {
 		if err != nil {
@@ -100,7 +100,7 @@ func (a *apps) extendAtLastMoment(ctx context.Context, c *client.Client, key str
 	const ttl = 2 * time.Second
 	r := a.world.random(key)
 	start := time.Now()
-	if _, err := c.Put(ctx, key, []byte("v"), client.PutOptions{TTL: ttl, Condition: client.Condition{IfAbsent: true}}); err != nil {
+	if _, err := c.Put(ctx, key, []byte("v"), client.PutOptions{TTL: ttl, IfAbsent: true}); err != nil {
 		return
 	}
 	time.Sleep(between(r, ttl-100*time.Millisecond, ttl+20*time.Millisecond) - time.Since(start))
@@ -118,8 +118,8 @@ func extend(ctx context.Context, c *client.Client, key string, byRenewal bool) e
 		return c.Renew(ctx, key, 0, client.Condition{})
 	}
 	_, err := c.Atomic(ctx, []record.Operation{
-		{Op: "delete", Record: record.Record{Key: "other/" + key}},
-		{Op: "put", IfMatch: "*", Record: record.Record{Key: key, Value: []byte("v")}},
+		{Op: "delete", Key: "other/" + key},
+		{Op: "put", IfMatch: "*", Key: key, Value: []byte("v")},
 	})
 	return err
 }

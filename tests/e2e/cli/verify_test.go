@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -42,9 +43,7 @@ func (p *staleProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else if old := p.cached[r.URL.Path]; old != nil && p.reads[r.URL.Path] == staleRead {
 		resp = old
 	}
-	for name, values := range resp.Header() {
-		w.Header()[name] = values
-	}
+	maps.Copy(w.Header(), resp.Header())
 	w.WriteHeader(resp.Code)
 	_, _ = w.Write(resp.Body.Bytes())
 }

@@ -120,7 +120,7 @@ func plantValues(t *testing.T, dataDir string, keys ...string) {
 		for _, r := range replicas {
 			for _, key := range keys {
 				if partition.Of([]byte(key), partitions) == r.Partition {
-					batch.Put(r.Slot, partition.KeyState{Key: []byte(key), Found: true, Record: partition.Record{Timestamp: 1, Value: wrong}})
+					batch.Put(r.Slot, partition.KeyState{Key: []byte(key), Found: true, Timestamp: 1, Value: wrong})
 				}
 			}
 		}

@@ -156,9 +156,7 @@ func (b behaviour) run(t *testing.T, d *driver, dst target, key string) {
 		t.Fatal(end)
 	}
 	with := args{"key": key}
-	for name, value := range b.args {
-		with[name] = value
-	}
+	maps.Copy(with, b.args)
 	call, op, isBatch := strings.Cut(b.call, " ")
 	if isBatch {
 		with["op"] = op

@@ -50,7 +50,7 @@ func (n *memoryNode) write(count, size int, slots ...storage.Slot) {
 	b, value := n.store.NewBatch(), make([]byte, size)
 	for i := range count {
 		for _, slot := range slots {
-			b.Put(slot, partition.KeyState{Key: fmt.Append(nil, i), Found: size > 0, Record: partition.Record{Value: value}})
+			b.Put(slot, partition.KeyState{Key: fmt.Append(nil, i), Found: size > 0, Value: value})
 		}
 	}
 	n.must(b.Commit())

@@ -21,7 +21,7 @@ func runLimiter(limit, seconds int, at func(second, limit int) occupancy) (limit
 
 func TestReplicaLimitIgnoresCompactions(t *testing.T) {
 	limits := runLimiter(50, 3600, func(second, limit int) occupancy {
-		return occupancy{replicaUsage: replicaUsage{placed: limit}, headroom: []int64{-450, 300, 800, 0}[second/3%4]}
+		return occupancy{placed: limit, headroom: []int64{-450, 300, 800, 0}[second/3%4]}
 	})
 	if len(limits) > 0 {
 		t.Errorf("the limit became %v", limits)
@@ -32,7 +32,7 @@ func TestReplicaLimitIgnoresCompactions(t *testing.T) {
 func TestReplicaLimitIsNotLoweredTwiceForSameSpaceShortage(t *testing.T) {
 	for growth, want := range map[int64][]int{0: {44}, 600: {44, 38}} { // growth is the bytes that clients write in the meantime
 		limits := runLimiter(100, 900, func(second, _ int) occupancy {
-			o := occupancy{replicaUsage: replicaUsage{placed: 50, footprint: 5000, amplification: 1}, headroom: -600}
+			o := occupancy{placed: 50, footprint: 5000, amplification: 1, headroom: -600}
 			if second >= 600 {
 				o.placed, o.footprint = 44, 4400
 			}
@@ -53,7 +53,7 @@ func TestReplicaLimitIsNotLoweredTwiceForSameSpaceShortage(t *testing.T) {
 // The next replica is far larger than the typical one.
 func TestReplicaLimitIsRaisedLessOftenWhenNewReplicaDoesNotFit(t *testing.T) {
 	limits := runLimiter(50, 3600, func(_, limit int) occupancy {
-		return occupancy{replicaUsage: replicaUsage{placed: 50, pending: limit - 50}, headroom: 150, chunkRejected: limit > 50}
+		return occupancy{placed: 50, pending: limit - 50, headroom: 150, chunkRejected: limit > 50}
 	})
 	if tries := len(limits) / 2; tries < 6 || tries > 12 {
 		t.Errorf("%d tries in an hour: %v", tries, limits)

@@ -67,7 +67,7 @@ func oldStore(t *testing.T, origin partition.Origin, entries ...partition.Entry)
 
 // entry returns a put, or a tombstone if value is empty.
 func entry(key string, stamp partition.Timestamp, value string) partition.Entry {
-	e := partition.Entry{LogRecord: partition.LogRecord{Kind: partition.EntryPut, Key: []byte(key), Timestamp: stamp}, Value: []byte(value)}
+	e := partition.Entry{Kind: partition.EntryPut, Key: []byte(key), Timestamp: stamp, Value: []byte(value)}
 	if value == "" {
 		e.Kind, e.Value = partition.EntryTombstone, nil
 	}
