@@ -15,7 +15,7 @@ import (
 var alternativeOps = map[app.Op]app.Op{app.GetAtomic: app.GetBatch}
 
 // compareClients prints a table for each selected load, with rows for our store and the stores selected by -beside. It
-// ends with a summary that has one line per table.
+// ends with a summary that has one line for each row of our store.
 func (b *bench) compareClients(over link, loads []app.Load, others ...string) {
 	loads = slices.DeleteFunc(slices.Clone(loads), func(l app.Load) bool { return !b.isSelected(loadTitle(l, over)) })
 	others = slices.DeleteFunc(slices.Clone(others), func(name string) bool { return !slices.Contains(b.beside, name) })
@@ -38,15 +38,15 @@ func (b *bench) compareClients(over link, loads []app.Load, others ...string) {
 		summary := []string{heading}
 		for _, load := range loads {
 			b.scope(string(load.Op), func(b *bench) {
-				summary = append(summary, b.compareStores(loadTitle(load, over), load, stores))
+				summary = append(summary, b.compareStores(loadTitle(load, over), load, stores)...)
 			})
 		}
 		b.printf("\n%s\n", strings.Join(summary, "\n"))
 	})
 }
 
-// compareStores prints the table of one load, and returns its line of the summary. The first store is ours.
-func (b *bench) compareStores(title string, load app.Load, stores []*store) string {
+// compareStores prints the table of one load, and returns its lines of the summary. The first store is ours.
+func (b *bench) compareStores(title string, load app.Load, stores []*store) (summary []string) {
 	byStore := make([][]*row, len(stores))
 	for i, s := range stores {
 		b.fill(s, load)
@@ -60,13 +60,18 @@ func (b *bench) compareStores(title string, load app.Load, stores []*store) stri
 		}
 	}
 
-	ours := byStore[0][0]
-	line := fmt.Sprintf("%-48s%9.0f", title, ours.median(rate))
-	for _, theirs := range byStore[1:] {
-		best := slices.MaxFunc(theirs, func(x, y *row) int { return cmp.Compare(x.median(rate), y.median(rate)) })
-		line += fmt.Sprintf("%12.2f", ours.ratio(rate, best))
+	for i, ours := range byStore[0] {
+		if i > 0 {
+			title = "  " + ours.name
+		}
+		line := fmt.Sprintf("%-48s%9.0f", title, ours.median(rate))
+		for _, theirs := range byStore[1:] {
+			best := slices.MaxFunc(theirs, func(x, y *row) int { return cmp.Compare(x.median(rate), y.median(rate)) })
+			line += fmt.Sprintf("%12.2f", ours.ratio(rate, best))
+		}
+		summary = append(summary, line)
 	}
-	return line
+	return summary
 }
 
 // storeRows returns the rows that a store has in the table of a load.
@@ -82,15 +87,15 @@ func (b *bench) storeRows(s *store, load app.Load) (rows []*row) {
 		return rows
 	}
 
-	// TLS tables omit the tuned row, so that their ratios compare default options on both sides.
+	rows = append(rows, b.appRow(s.Store, s, load))
+
+	// TLS tables compare only with the last release, which has default options.
 	hasOptions := (load.Language == inNode && !load.Op.IsBulk()) || load.Language == inExpress
 	if s.Store == ourStore && s.CAFile == "" && hasOptions {
 		tuned := *s
 		tuned.Tuned = true
 		rows = append(rows, b.appRow("dht with options", &tuned, load))
 	}
-
-	rows = append(rows, b.appRow(s.Store, s, load))
 	if other, ok := alternativeOps[load.Op]; ok && s.Store == ourStore {
 		load.Op = other
 		rows = append(rows, b.appRow(fmt.Sprintf("%s: %s", s.Store, other), s, load))
