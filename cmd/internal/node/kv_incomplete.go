@@ -19,6 +19,7 @@ import (
 //
 //   - Another node has joined, and is importing its keys. Only that node knows which keys they are, so a request that
 //     depends on any missing key waits for the import. The joiner's own requests import their keys first (see table).
+//     The primary checks each write and transaction again (checkMissing in package replica), since this node's map may be old.
 //   - The cluster was recovered, and no survivor has brought some partitions yet. Their keys are refused at once,
 //     because only an operator can end that state.
 
@@ -44,7 +45,6 @@ func awaitKey(ctx context.Context, mbr *member.Member, key []byte, needsRecord b
 		return nil
 	}
 
-	// A delete after this read leaves a tombstone that the import respects, so the key is then really missing.
 	res, err := mbr.Host().Get(ctx, key, 0)
 	if errors.Join(err, res.Close()) == nil && res.Found {
 		return nil
@@ -89,9 +89,8 @@ func awaitImports(ctx context.Context, mbr *member.Member, except partition.Node
 	})
 
 	m := mbr.Raft.Map()
-	if importer, isImporting := m.AwaitedImporter(except); isImporting {
-		return fmt.Errorf("%w: %s has joined, and may have keys that it has not imported yet: see dht status",
-			partition.ErrUnavailable, importer.Name)
+	if err := m.CheckImported(except); err != nil {
+		return err
 	}
 	if m.Recovery.IsWaiting() { // the importer may have been a survivor, which has passed its recovery on to this cluster
 		return lackingErr(m.Recovery)

@@ -89,8 +89,9 @@ func TestAddAtAnyMomentOfAJoinLosesNoValue(t *testing.T) {
 	}
 }
 
-// The add has found the key missing before the join, and is stored only seconds after the admission.
-func TestJoinWaitsForAddThatBeganBeforeAdmission(t *testing.T) {
+// The add has found the key missing before the join, and goes on only seconds after the admission. A joiner that waited for such
+// writes would keep the cluster from answering for missing keys as long.
+func TestJoinDoesNotWaitForAddThatBeganBeforeAdmission(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		var isNextReadSlow atomic.Bool
@@ -112,9 +113,8 @@ func TestJoinWaitsForAddThatBeganBeforeAdmission(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		_, joinErr := c.tryJoin("joiner", "a")
 		adding.Wait()
-		if c.expectNoLostBalance(key, joinErr, addErr) {
-			t.Error("the node has joined while a write from before its admission was running")
-		}
+		harness.Must(t, joinErr)
+		c.expectNoLostBalance(key, joinErr, addErr)
 	})
 }
 
@@ -188,22 +188,74 @@ func TestJoinerWithKeysDoesNotWaitForDeadMember(t *testing.T) {
 	})
 }
 
-// The member is up, so it may be running an add that the joiner cannot wait for.
-func TestJoinerWithKeysBacksOutIfItCannotReachLiveMember(t *testing.T) {
+// raftRoles returns the Raft leader of the cluster a, b, c, and its followers.
+func (c *cluster) raftRoles() (leader string, followers []string) {
+	leader = c.leader("joiner")
+	return leader, slices.DeleteFunc(slices.Clone(abc), func(name string) bool { return name == leader })
+}
+
+// putBalanceAt gives the joiner a balance, in a key that has the given primary in the cluster.
+func (c *cluster) putBalanceAt(primary string) (key string) {
+	ring := c.node(primary).Ring()
+	peer, _ := ring.PeerNamed(primary)
+	key = c.keyOfEach()[slices.IndexFunc(ring.Rows, func(r partition.Row) bool { return r.Primary == peer.ID })]
+	c.put("joiner", key, storedNumber(100))
+	return key
+}
+
+// The member never learns of the join, so only the primary can hold the add back.
+func TestAddThroughMemberThatIsCutOffFromLeaderLosesNoValue(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
-		key := c.prepareJoinerWithBalance(dir)
-		follower := abc[1+slices.IndexFunc(abc[1:], func(name string) bool { return !c.isLeader(name) })]
-		heal := c.cutOff("joiner", follower)
-		_, err := c.tryJoin("joiner", "a")
-		expectWords(t, err, "the member "+follower, "did not respond")
-		c.awaitOneMap(abc)
-		c.expect(key, "-", "a")
+		startMachines(c, dir, "a", "b", "c", "joiner").formCluster(abc...)
+		leader, followers := c.raftRoles()
+		stale, primary := followers[0], followers[1]
+		key := c.putBalanceAt(primary)
+		c.net.slow(20 * time.Millisecond)
+		healMember := c.cutOff(stale, leader)
+		time.Sleep(10 * time.Second) // the other nodes take over its partitions
 
-		heal()
-		c.join("joiner", "a")
-		c.expect(key, storedNumber(100), "a")
+		var joinErr, addErr error
+		var running sync.WaitGroup
+		running.Go(func() { _, joinErr = c.tryJoin("joiner", primary) })
+		for c.node("joiner").Merger() == nil {
+			time.Sleep(time.Millisecond)
+		}
+		healJoiner := c.cutOff("joiner", primary) // between the second comparison and the import
+		running.Go(func() { addErr = increment(c.node(stale), key) })
+		time.Sleep(time.Second)
+		healJoiner()
+		healMember()
+
+		running.Wait()
+		harness.Must(t, joinErr)
+		c.expectNoLostBalance(key, joinErr, addErr)
 	})
+}
+
+// The primary would accept an add after the second comparison, so the joiner must not trust what it reads there.
+func TestJoinerDoesNotCompareAtPrimaryThatMissedItsAdmission(t *testing.T) {
+	for _, otherKeys := range []int{0, 10} { // an empty cluster is not compared key by key
+		dir := memoryDir(t)
+		runSim(t, func(c *cluster) {
+			c.options = append(c.options, func(cfg *Config) { cfg.Replicas = 1 }) // no other node can take over
+			startMachines(c, dir, "a", "b", "c", "joiner").formCluster(abc...)
+			c.putAll("a", numbered("other", otherKeys), "v")
+			leader, followers := c.raftRoles()
+			primary, contact := followers[0], followers[1]
+			key := c.putBalanceAt(primary)
+			heal := c.cutOff(primary, leader)
+
+			var joinErr error
+			var joining sync.WaitGroup
+			joining.Go(func() { _, joinErr = c.tryJoin("joiner", contact) })
+			time.Sleep(time.Second)
+			addErr := increment(c.node(primary), key)
+			heal()
+			joining.Wait()
+			c.expectNoLostBalance(key, joinErr, addErr)
+		})
+	}
 }
 
 func TestJoinerThatIsKilledAfterAdmissionStillFindsConflict(t *testing.T) {
