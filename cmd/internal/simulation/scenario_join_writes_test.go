@@ -188,37 +188,33 @@ func TestJoinerWithKeysDoesNotWaitForDeadMember(t *testing.T) {
 	})
 }
 
-// raftRoles returns the Raft leader of the cluster a, b, c, and its followers.
-func (c *cluster) raftRoles() (leader string, followers []string) {
+// prepareBalanceAtFollower forms the cluster a, b, c with one replica, so that no node can take over from another. It gives the
+// node "joiner" a balance in a key whose primary is a Raft follower. third is the other follower.
+func (c *cluster) prepareBalanceAtFollower(dir string) (key, leader, primary, third string) {
+	c.options = append(c.options, func(cfg *Config) { cfg.Replicas = 1 })
+	startMachines(c, dir, "a", "b", "c", "joiner").formCluster(abc...)
 	leader = c.leader("joiner")
-	return leader, slices.DeleteFunc(slices.Clone(abc), func(name string) bool { return name == leader })
-}
+	followers := slices.DeleteFunc(slices.Clone(abc), func(name string) bool { return name == leader })
 
-// putBalanceAt gives the joiner a balance, in a key that has the given primary in the cluster.
-func (c *cluster) putBalanceAt(primary string) (key string) {
-	ring := c.node(primary).Ring()
-	peer, _ := ring.PeerNamed(primary)
+	ring := c.node(leader).Ring()
+	peer, _ := ring.PeerNamed(followers[0])
 	key = c.keyOfEach()[slices.IndexFunc(ring.Rows, func(r partition.Row) bool { return r.Primary == peer.ID })]
 	c.put("joiner", key, storedNumber(100))
-	return key
+	return key, leader, followers[0], followers[1]
 }
 
 // The member never learns of the join, so only the primary can hold the add back.
 func TestAddThroughMemberThatIsCutOffFromLeaderLosesNoValue(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
-		startMachines(c, dir, "a", "b", "c", "joiner").formCluster(abc...)
-		leader, followers := c.raftRoles()
-		stale, primary := followers[0], followers[1]
-		key := c.putBalanceAt(primary)
+		key, leader, primary, stale := c.prepareBalanceAtFollower(dir)
 		c.net.slow(20 * time.Millisecond)
 		healMember := c.cutOff(stale, leader)
-		time.Sleep(10 * time.Second) // the other nodes take over its partitions
 
 		var joinErr, addErr error
 		var running sync.WaitGroup
 		running.Go(func() { _, joinErr = c.tryJoin("joiner", primary) })
-		for c.node("joiner").Merger() == nil {
+		for start := time.Now(); c.node("joiner").Merger() == nil && time.Since(start) < time.Minute; {
 			time.Sleep(time.Millisecond)
 		}
 		healJoiner := c.cutOff("joiner", primary) // between the second comparison and the import
@@ -238,12 +234,8 @@ func TestJoinerDoesNotCompareAtPrimaryThatMissedItsAdmission(t *testing.T) {
 	for _, otherKeys := range []int{0, 10} { // an empty cluster is not compared key by key
 		dir := memoryDir(t)
 		runSim(t, func(c *cluster) {
-			c.options = append(c.options, func(cfg *Config) { cfg.Replicas = 1 }) // no other node can take over
-			startMachines(c, dir, "a", "b", "c", "joiner").formCluster(abc...)
+			key, leader, primary, contact := c.prepareBalanceAtFollower(dir)
 			c.putAll("a", numbered("other", otherKeys), "v")
-			leader, followers := c.raftRoles()
-			primary, contact := followers[0], followers[1]
-			key := c.putBalanceAt(primary)
 			heal := c.cutOff(primary, leader)
 
 			var joinErr error
