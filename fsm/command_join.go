@@ -129,6 +129,9 @@ func (c *ImportDone) apply(e *edit) Refusal {
 	if c.Recovery != nil && e.Map.Level >= partition.RecoveryLevel {
 		e.addSurvivor(*c.Recovery)
 	}
+	if e.hasAllSurvivors() {
+		e.clearSurvivors()
+	}
 	e.dropJoinedFounders()
 	return 0
 }

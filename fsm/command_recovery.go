@@ -6,7 +6,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// AcceptLoss makes a recovered cluster serve the partitions that no survivor has brought. See partition.Recovery.
+// AcceptLoss makes a recovered cluster serve the partitions that no survivor has brought, and stop looking for survivors.
+// See partition.Recovery.
 type AcceptLoss struct{}
 
 func (*AcceptLoss) apply(e *edit) Refusal {
@@ -15,6 +16,7 @@ func (*AcceptLoss) apply(e *edit) Refusal {
 		accepted.Accepted = true
 		e.editMap().Recovery = &accepted
 	}
+	e.clearSurvivors()
 	return 0
 }
 
@@ -23,6 +25,9 @@ func (*AcceptLoss) apply(e *edit) Refusal {
 func (e *edit) addSurvivor(survivor partition.Recovery) {
 	own := e.Map.Recovery
 	if own == nil || own.From != survivor.From {
+		if e.Map.Level < partition.SurvivorsLevel {
+			survivor.Survivors = nil
+		}
 		e.editMap().Recovery = &survivor
 		return
 	}
@@ -35,4 +40,20 @@ func (e *edit) addSurvivor(survivor partition.Recovery) {
 		}
 	}
 	e.editMap().Recovery = &merged
+}
+
+// hasAllSurvivors reports whether the cluster was recovered, and has a peer at every survivor's address.
+func (s *State) hasAllSurvivors() bool {
+	isOutside := func(address string) bool {
+		return !slices.ContainsFunc(s.Map.Peers, func(p partition.Peer) bool { return p.Address == address && !p.Importing })
+	}
+	return s.Map.Recovery != nil && !slices.ContainsFunc(s.Map.Recovery.Survivors, isOutside)
+}
+
+func (e *edit) clearSurvivors() {
+	if r := e.Map.Recovery; r != nil && r.Survivors != nil {
+		cleared := *r
+		cleared.Survivors = nil
+		e.editMap().Recovery = &cleared
+	}
 }

@@ -5,6 +5,9 @@ import "slices"
 // RecoveryLevel records in the map which keys a cluster may still receive: Map.Recovery and Peer.BringsKeys.
 const RecoveryLevel Level = 14
 
+// SurvivorsLevel adds Recovery.Survivors.
+const SurvivorsLevel Level = 15
+
 // Recovery describes a cluster that is rebuilt from the survivors of a quorum loss. A survivor has only some partitions,
 // so the cluster must not call the other partitions' keys missing while a further survivor may bring them. A Recovery
 // is never edited in place.
@@ -15,6 +18,9 @@ type Recovery struct {
 	Lacking []ID `json:"lacking,omitempty"`
 	// Accepted is true once an operator has accepted the loss of the lacking partitions, which are then served.
 	Accepted bool `json:"accepted,omitempty"`
+	// Survivors has the addresses of the members of From that were running at the recovery, where the status looks for other
+	// recovered clusters. It is cleared once all are peers of this cluster, or an operator has accepted the loss.
+	Survivors []string `json:"survivors,omitempty"`
 }
 
 // IsWaiting reports whether the cluster refuses some keys until another survivor has joined. r may be nil.

@@ -1,10 +1,15 @@
 package node
 
 import (
+	"context"
+	"slices"
+
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/node/diagnosis"
 	"pipelinedht/cmd/internal/remedy"
 	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/partition"
 	"pipelinedht/partition/failpoint"
 )
 
@@ -12,13 +17,58 @@ import (
 // the keys along. So if empty nodes joined survivor B, and B then joined survivor A, most of B's keys would stay behind, and
 // A would advise giving them up. Two rules prevent that: other nodes do not join a waiting survivor by themselves, and a
 // cluster of several nodes takes the other survivor in, instead of moving to it.
+//
+// Two groups of survivors can each have all partitions. So a recovered cluster also remembers the survivors' addresses, and is
+// not healthy while one of them runs in another cluster of the same recovery.
+
+// findSurvivors returns the value for partition.Recovery.Survivors, which is nil if no other survivor responds. The addresses
+// of lost nodes are left out, because each status would wait for them.
+func (r *recoveryPlan) findSurvivors(ctx context.Context, mbr *member.Member) []string {
+	addresses := slices.Clone(r.continues.Survivors)
+	for _, p := range mbr.Peers.Others() {
+		addresses = append(addresses, p.Address)
+	}
+
+	survivors := []string{mbr.JoinRPC.Address}
+	for address, res := range mbr.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{}) {
+		isSurvivor := res.Info != nil && (res.Info.Cluster == r.Cluster || res.Info.RecoveredFrom == r.continues.From)
+		if isSurvivor && address != mbr.JoinRPC.Address {
+			survivors = append(survivors, address)
+		}
+	}
+	if len(survivors) == 1 {
+		return nil
+	}
+	slices.Sort(survivors)
+	return survivors
+}
+
+// describeSplit says how to merge the clusters that m's recovery has created, and is empty if there is no other. It takes up
+// to joinrpc.InfoTimeout.
+func describeSplit(ctx context.Context, mbr *member.Member, m *partition.Map) remedy.Advice {
+	if m.Recovery == nil {
+		return remedy.Advice{}
+	}
+
+	outside := slices.DeleteFunc(slices.Clone(m.Recovery.Survivors), func(address string) bool {
+		return address == mbr.JoinRPC.Address || peerAt(mbr, address) != 0
+	})
+	clusters := []diagnosis.Recovered{{ID: m.Cluster, Peers: m.Peers, IsWaiting: m.Recovery.IsWaiting()}}
+	results := mbr.JoinRPC.InfoAll(ctx, outside, joinrpc.Request{})
+	for _, address := range outside {
+		if res := results[address]; res.Err == nil && res.Info.Cluster != m.Cluster && res.Info.RecoveredFrom == m.Recovery.From {
+			clusters = append(clusters, diagnosis.Recovered{ID: res.Info.Cluster, Peers: res.Info.Peers, IsWaiting: res.Info.AwaitsSurvivors})
+		}
+	}
+	return diagnosis.DescribeSplit(clusters, m.Recovery.Survivors)
+}
 
 // addUnlessRecovering is like pollResult.addCandidate, but keeps a node that is neither a survivor nor a member out of a
-// cluster that still waits for survivors.
+// cluster that still waits for survivors. A full cluster is exempt, because it needs more nodes to import the survivors' keys.
 func (d *discovery) addUnlessRecovering(found *pollResult, mbr *member.Member, address string, info *joinrpc.Info) {
 	m := mbr.Raft.Map()
 	isSurvivor := m != nil && m.Recovery != nil
-	if !info.AwaitsSurvivors || !info.HasLeader || isSurvivor || d.isClaimedBy(mbr, info) || failpoint.On(failpoint.JoinRecovering) {
+	if !info.AwaitsSurvivors || !info.HasLeader || info.Full || isSurvivor || d.isClaimedBy(mbr, info) || failpoint.On(failpoint.JoinRecovering) {
 		found.addCandidate(address, info)
 		return
 	}

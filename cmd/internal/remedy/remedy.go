@@ -20,6 +20,7 @@ type Action string
 const (
 	Start      Action = "start"       // start the named nodes with their data directories; without names, all that are stopped
 	Stop       Action = "stop"        // stop the named node; without a name, the node that advises it
+	Upgrade    Action = "upgrade"     // restart the named node with the newest release
 	AddNode    Action = "add node"    // let an empty node join
 	AddSpace   Action = "add space"   // free or add disk space
 	DeleteKeys Action = "delete keys" // delete keys by their names

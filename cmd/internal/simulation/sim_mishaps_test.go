@@ -19,9 +19,6 @@ func runMishaps(w *world, m *machines) error {
 	}
 
 	o := newOperator(m, w.random("operator"))
-	if w.upgrades {
-		o.finishUpgrade()
-	}
 	o.write(o.names[0], numbered("kept", 100)...)
 	for _, mishap := range []struct {
 		happens bool
@@ -45,25 +42,19 @@ func runMishapsAlone(t *testing.T, w *world) (violation error) {
 	note(t, "the world: %v", w)
 	defer reportHang(t.Name(), w)()
 
-	w.upgrades = false // an upgrade would have ended with the faults
 	dir := memoryDir(t)
 	runSeed(t, w.seed, func(c *cluster) {
 		m, _ := w.build(c, dir)
+		if w.upgrades { // the faults would have restarted some nodes, with the new release
+			r := w.random("course of the upgrade")
+			for _, name := range shuffled(r, m.names)[r.IntN(len(m.names)):] {
+				m.stop([]string{name})(name)
+				c.awaitReady(c.node(name))
+			}
+		}
 		violation = runMishaps(w, m)
 	})
 	return violation
-}
-
-// finishUpgrade restarts the nodes that the faults have left on the previous release. The survivors of a recovery must run
-// the same release, and no typed step says so.
-func (o *operator) finishUpgrade() {
-	for _, name := range o.names {
-		if p, _ := o.c.node(name).Ring().PeerNamed(name); p.Level < partition.NewestLevel {
-			o.machines.shutDown(name)
-			o.start(name)
-			o.repair()
-		}
-	}
 }
 
 func (w *world) hasMishaps() bool {
@@ -212,8 +203,9 @@ func (o *operator) lose(names []string) {
 	o.names = slices.DeleteFunc(o.names, func(name string) bool { return slices.Contains(names, name) })
 }
 
-// loseMajority destroys most Raft voters. At some point of the recovery, they start again with empty disks.
-func (o *operator) loseMajority(*world) {
+// loseMajority destroys most Raft voters. At some point of the recovery, they start again with empty disks. The
+// survivors' disks may be full.
+func (o *operator) loseMajority(w *world) {
 	if size := oneOf(o.r, 3, 5, 5, 6, 7); size > len(o.names) { // a cluster of three has only one survivor
 		for len(o.names) < size {
 			o.startEmpty(o.addMachine())
@@ -236,6 +228,11 @@ func (o *operator) loseMajority(*world) {
 			return !slices.Contains(lost, p.Name) && slices.Contains(rowOf(m, key).InSync, p.ID)
 		})
 	})
+
+	if w.fullCluster && w.random("full survivors").IntN(2) == 0 {
+		o.fillDisks(o.names)
+		o.ballast, o.mayGiveUp, o.mustGrow = nil, false, true
+	}
 
 	o.meanwhileAfter = oneOf(o.r, 0, 0, 1, 2, 3)
 	o.meanwhile = func() {

@@ -35,6 +35,8 @@ type operator struct {
 	// may add a node, and give up the import of a joiner that still runs.
 	isFull, mayGrow, mayGiveUp bool
 	ballast                    []string
+	// mustGrow keeps the operator from freeing space while a recovery waits for survivors, until an empty node has joined.
+	mustGrow bool
 
 	// meanwhile happens by itself after that many further steps, or as soon as there is nothing to do. It may be nil.
 	meanwhile      func()
@@ -289,6 +291,11 @@ func (o *operator) take(adviser string, step remedy.Step) error {
 	switch step.Action {
 	case remedy.Start:
 		return o.startStopped(step.Targets)
+	case remedy.Upgrade:
+		if o.c.node(step.Targets[0]) != nil {
+			o.machines.shutDown(step.Targets[0])
+		}
+		return o.startStopped(step.Targets)
 	case remedy.AddNode, remedy.AddSpace, remedy.DeleteKeys, remedy.FindKeys:
 		return o.gainSpace(ctx, n, step)
 	case remedy.Join, remedy.JoinLosingData:
@@ -363,6 +370,8 @@ func (o *operator) gainSpace(ctx context.Context, n *Node, step remedy.Step) err
 	switch {
 	case !o.isFull, step.Action == remedy.AddNode && !o.mayGrow, step.Action == remedy.DeleteKeys && o.ballast == nil:
 		return errNotApplicable
+	case step.Action == remedy.AddSpace && o.mustGrow && o.awaitsEmptyNode(n):
+		return errNotApplicable
 	case step.Action == remedy.AddNode:
 		o.mayGrow = false
 		o.startEmpty(o.addMachine())
@@ -388,6 +397,13 @@ func (o *operator) gainSpace(ctx context.Context, n *Node, step remedy.Step) err
 		o.machines.disk(name).freeBytes.Store(ampleFreeBytes)
 	}
 	return nil
+}
+
+// awaitsEmptyNode reports whether n's cluster waits for survivors, and no empty node has joined any cluster yet.
+func (o *operator) awaitsEmptyNode(n *Node) bool {
+	hasJoined := func(name string) bool { return o.c.node(name) != nil && !o.c.node(name).Membership().IsStandalone() }
+	m := n.Ring()
+	return m != nil && m.Recovery.IsWaiting() && !slices.ContainsFunc(o.replaced, hasJoined)
 }
 
 func advises(steps []remedy.Step, action remedy.Action) bool {

@@ -21,7 +21,9 @@ func DescribeLacking(r *partition.Recovery) remedy.Advice {
 
 // reportIncomplete says why the cluster refuses keys that a survivor or a joiner may still bring.
 func (s *evaluation) reportIncomplete(m *partition.Map) {
-	if s.awaitsSurvivors {
+	if s.split.Text != "" { // a survivor is running, so do not offer to accept the loss
+		s.addReason("%s", s.split)
+	} else if s.awaitsSurvivors {
 		s.addReason("%s", DescribeLacking(m.Recovery))
 	}
 	importer, found := m.AwaitedImporter(0)
