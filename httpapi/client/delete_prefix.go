@@ -29,31 +29,52 @@ func (c *Client) DeletePrefix(ctx context.Context, prefix string, progress func(
 	if prefix == "" {
 		return 0, &Error{Request: "DELETE /db", Code: errcode.BadRequest, Err: invalidRequest{errEmptyPrefix}}
 	}
-	return c.session().deleteMany(ctx, "prefix="+url.QueryEscape(prefix), progress)
+	return c.session().deleteMany(ctx, prefix, progress)
 }
 
 // DeleteAll implements private.Client.
 func (c privateClient) DeleteAll(ctx context.Context, progress func(deleted int64)) (deleted int64, err error) {
-	return c.session().deleteMany(ctx, "all", progress)
+	return c.session().deleteMany(ctx, "", progress)
 }
 
-// deleteMany sends the requests of a delete by prefix. selection is the part of the query that selects the keys.
-func (s session) deleteMany(ctx context.Context, selection string, progress func(int64)) (deleted int64, err error) {
-	// The first request only fetches a cursor. It is retried like a read, so that a wrong address fails at once.
-	request := call{method: http.MethodDelete, path: "/db", query: selection + "&cursor=", readOnly: true}
+// EndDeletes implements private.Client.
+func (c privateClient) EndDeletes(ctx context.Context, prefix string) error {
+	_, err := c.session().firstDeleteStep(ctx, prefix, "end")
+	return err
+}
+
+// deleteQuery returns the query of one request of a delete by prefix. An empty prefix selects all keys.
+func deleteQuery(prefix, cursor string) string {
+	selection := "all"
+	if prefix != "" {
+		selection = "prefix=" + url.QueryEscape(prefix)
+	}
+	return selection + "&cursor=" + url.QueryEscape(cursor)
+}
+
+// firstDeleteStep sends a request that deletes nothing. It is retried like a read, so that a wrong address fails at once.
+func (s session) firstDeleteStep(ctx context.Context, prefix, cursor string) (deleteProgress, error) {
+	request := call{method: http.MethodDelete, path: "/db", query: deleteQuery(prefix, cursor), readOnly: true}
 	step, err := s.deleteStep(ctx, request)
+	if isWrongRoute(err) && !hasCode(err, errcode.Forbidden) {
+		return step, &Error{Request: request.name(), Code: errcode.Unsupported, Err: errNoPrefixDelete}
+	}
+	return step, err
+}
+
+// deleteMany sends the requests of a delete by prefix.
+func (s session) deleteMany(ctx context.Context, prefix string, progress func(int64)) (deleted int64, err error) {
+	request := call{method: http.MethodDelete, path: "/db", idempotent: true, policy: anyNode}
+	step, err := s.firstDeleteStep(ctx, prefix, "")
 	switch {
-	case isWrongRoute(err) && !hasCode(err, errcode.Forbidden):
-		return 0, &Error{Request: request.name(), Code: errcode.Unsupported, Err: errNoPrefixDelete}
 	case err != nil:
 		return 0, err
 	case step.Cursor == "":
-		return 0, request.fail(errNoNode, false)
+		return 0, &Error{Request: request.name(), Err: errNoNode}
 	}
 
-	request = call{method: http.MethodDelete, path: "/db", idempotent: true, policy: anyNode}
 	for step.Cursor != "" {
-		request.query = selection + "&cursor=" + url.QueryEscape(step.Cursor)
+		request.query = deleteQuery(prefix, step.Cursor)
 		step, err = s.deleteStep(ctx, request)
 		if err != nil {
 			failure := copyError(request.name(), err)

@@ -37,6 +37,9 @@ func (r *Router) DeletePrefix(ctx context.Context, d *partition.PrefixDelete) (d
 		return 0, err
 	}
 
+	if d.Done {
+		return 0, r.fencePrefix(ctx, d.Prefix)
+	}
 	if d.Issued == 0 {
 		d.Issued, err = r.cfg.TTLClock()
 		return 0, err

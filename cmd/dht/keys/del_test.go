@@ -1,6 +1,7 @@
 package keys
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -12,6 +13,7 @@ import (
 
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
+	"pipelinedht/tests/harness"
 )
 
 func TestDelRecursiveNeedsConfirmation(t *testing.T) {
@@ -98,7 +100,6 @@ func TestDelPrefixWithLiteralStarCanBeRepeated(t *testing.T) {
 	}
 }
 
-// The advice must lead to a delete even if no key is left, because only a delete stops the late requests of the first run.
 func TestDelPrefixAdviceAfterUnknownOutcomeFinishesTheDelete(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	n.Run(t, "", "put", "a/1", "v").Expect(t, "put", cli.ExitOK, "")
@@ -114,11 +115,11 @@ func TestDelPrefixAdviceAfterUnknownOutcomeFinishesTheDelete(t *testing.T) {
 	defer proxy.Close()
 
 	got := dht.At(proxy.URL).Run(t, "", "del", "--prefix", "a/", "--yes")
-	if got.Status != cli.ExitUnknownOutcome || !strings.Contains(got.Stderr, "run this again with --yes") {
-		t.Errorf("got %+v, want an unknown outcome, and the advice to use --yes", got)
+	if got.Status != cli.ExitUnknownOutcome || !strings.Contains(got.Stderr, "run this again") {
+		t.Errorf("got %+v, want an unknown outcome, and the advice to repeat the command", got)
 	}
 	n.Run(t, "", "del", "a/1")
-	if got := dht.At(proxy.URL).Run(t, "", "del", "--prefix", "a/", "--yes"); got.Status != cli.ExitOK || steps.Load() < 2 {
+	if got := dht.At(proxy.URL).Run(t, "", "del", "--prefix", "a/"); got.Status != cli.ExitOK || steps.Load() < 2 {
 		t.Errorf("the rerun got %+v after %d steps in all, want it to send a step", got, steps.Load())
 	}
 }
@@ -142,4 +143,47 @@ func TestDelPrefixFinishesAfterLostResponse(t *testing.T) {
 		t.Errorf("got %+v, want success, and no claim that there was no key", got)
 	}
 	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "")
+}
+
+// sendDeleteRequest sends one request of a delete of the prefix a/, and returns the next cursor.
+func sendDeleteRequest(t *testing.T, address, cursor string) string {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodDelete, "http://"+address+"/db?prefix=a/&cursor="+cursor, nil)
+	harness.Must(t, err)
+	resp, err := http.DefaultClient.Do(req)
+	harness.Must(t, err)
+	defer resp.Body.Close()
+
+	var progress struct{ Cursor string }
+	if err := json.NewDecoder(resp.Body).Decode(&progress); err != nil || resp.StatusCode != http.StatusOK {
+		t.Fatalf("got %s, %v, want 200 and the progress", resp.Status, err)
+	}
+	return progress.Cursor
+}
+
+func TestDelPrefixThatCountsNoKeyStopsLateRequestOfEarlierCall(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "put", "other", "v").Expect(t, "put", cli.ExitOK, "")
+	n.Run(t, "", "del", "--prefix", "other", "--yes") // from now on, the primaries accept new cursors
+	late := sendDeleteRequest(t, n.Address, "")
+
+	n.Run(t, "", "del", "--prefix", "a/").Expect(t, "del", cli.ExitOK, "")
+	n.Run(t, "", "put", "a/1", "v").Expect(t, "put", cli.ExitOK, "")
+	sendDeleteRequest(t, n.Address, late)
+	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "a/1\n")
+}
+
+func TestDelPrefixDeletesNoKeyWithoutConfirmation(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodDelete { // the command has counted no keys
+			n.Run(t, "", "put", "a/1", "v").Expect(t, "put", cli.ExitOK, "")
+		}
+		forward.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+
+	dht.At(proxy.URL).Run(t, "", "del", "--prefix", "a/").Expect(t, "del", cli.ExitOK, "")
+	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "a/1\n")
 }
