@@ -6,6 +6,9 @@ import { mayHaveTakenEffect } from "./request.js"
 
 /** @import { Nodes } from "./nodes.js" */
 
+// A node works for a second on each request that deletes, and an attempt gets a quarter of the timeout.
+const minStepTimeout = 8 // seconds
+
 /**
  * Runs one call of Table.deletePrefix.
  * @param {Nodes} nodes
@@ -35,7 +38,8 @@ async function deleteByPrefix(nodes, prefix, { progress, signal }) {
  */
 async function deleteStep(nodes, prefix, cursor, signal) {
 	const path = `/db?prefix=${escapeKey(prefix)}&cursor=${encodeURIComponent(cursor)}`
-	const { json: step, node } = await nodes.send({ method: "DELETE", path, isPrefixDelete: true, signal })
+	const timeout = cursor ? Math.max(nodes.timeout, minStepTimeout) : nodes.timeout
+	const { json: step, node } = await nodes.send({ method: "DELETE", path, isPrefixDelete: true, timeout, signal })
 	// Other JSON must not pass for the last response.
 	if (Number.isInteger(step?.deleted) && (cursor || step.cursor)) return step
 	throw new TableError(`DELETE /db at ${node}: the response is from a proxy, not from a node`)

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"pipelinedht/tests/harness"
 )
@@ -86,5 +87,21 @@ func TestSDKDeleteByPrefixStaysInItsCluster(t *testing.T) {
 		if result, end := d.do(t, target{Nodes: []string{node.URL}}, "delete-prefix", args{"prefix": "p"}); !strings.HasPrefix(end, "Unknown") || !strings.HasSuffix(end, "wrong_cluster") {
 			t.Errorf("got %s %s, want Unknown with the code wrong_cluster", result, end)
 		}
+	})
+}
+
+// A node works for a second on each request of a large delete.
+func TestSDKDeleteByPrefixFinishesWithShortTimeout(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, `200 {"deleted":0,"cursor":"c1"}`, `200 {"deleted":4}`)
+		node := harness.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Query().Get("cursor") != "" {
+				time.Sleep(time.Second)
+			}
+			nodes.serve("a", w, r)
+		}))
+
+		d.expect(t, target{Nodes: []string{node.URL}, Timeout: 0.5}, "delete-prefix", args{"prefix": "p"}, "[4,4]")
 	})
 }

@@ -15,6 +15,9 @@ from ._errors import TableError, Unknown
 from ._nodes import _Nodes
 from ._request import _FROM_PROXY, _MAY_HAVE_TAKEN_EFFECT, _Request
 
+# A node works for a second on each request that deletes, and an attempt gets a quarter of the timeout.
+_MIN_STEP_TIMEOUT = 8  # seconds
+
 
 async def _delete_prefix(nodes: _Nodes, prefix: str, progress: Optional[Callable[[int], object]]) -> int:
     if not _key(prefix):
@@ -50,7 +53,8 @@ async def _delete_prefix(nodes: _Nodes, prefix: str, progress: Optional[Callable
 async def _delete_step(nodes: _Nodes, prefix: str, cursor: str) -> tuple[int, str]:
     """Returns the number of deleted keys and the next cursor. Without a cursor, it deletes nothing."""
     path = f"/db?{_query(prefix=prefix)}&cursor={quote(cursor)}"
-    answer = await nodes.send(_Request("DELETE", path, is_prefix_delete=True))
+    timeout = max(nodes.timeout, _MIN_STEP_TIMEOUT) if cursor else nodes.timeout
+    answer = await nodes.send(_Request("DELETE", path, timeout=timeout, is_prefix_delete=True))
     with contextlib.suppress(ValueError, KeyError, TypeError):  # Other JSON must not pass for the last step.
         step = json.loads(answer.body)
         return int(step["deleted"]), step.get("cursor", "") if cursor else step["cursor"]
