@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// Late deletes by prefix
+// Late deletes by prefix (P27)
 //
 // A request of a delete by prefix names no keys. If it survives in a frozen node or in the network, it removes whatever
 // the prefix holds when it arrives. For example, a client gives up on a request, finishes the delete through another
