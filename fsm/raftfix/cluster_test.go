@@ -77,11 +77,16 @@ func startCluster(t *testing.T, n int) *cluster {
 
 func (c *cluster) start(id raft.ServerID) *node {
 	c.t.Helper()
+	return c.startOn(id, c.net.ListenRaft(raft.ServerAddress(id)))
+}
+
+func (c *cluster) startOn(id raft.ServerID, streams raft.StreamLayer) *node {
+	c.t.Helper()
 	n := &node{id: id, store: c.stores[id], journal: &journal{}}
 	conf := config(c.t, id)
 	conf.TrailingLogs = c.trailingLogs
 	var err error
-	if n.Raft, err = Start(conf, n.journal, n.store, c.net.ListenRaft(raft.ServerAddress(id))); err != nil {
+	if n.Raft, err = Start(conf, n.journal, n.store, streams); err != nil {
 		c.t.Fatalf("start node %s: %v", id, err)
 	}
 	c.up[id] = n

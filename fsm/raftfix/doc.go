@@ -1,6 +1,6 @@
 // Package raftfix is hashicorp/raft v1.7.3 with raft-boltdb v2.3.1, without the bugs that would break this project's
 // guarantees. It works around them from outside, in what it passes to Raft: a Store, and a transport that alters RPCs
-// on their way out (transport.go) and in (raft.go).
+// on their way out (transport.go) and in (raft.go, prevote.go).
 //
 // This is the table of the bugs. When upstream fixes one, delete its row, the function that it names and the test. A
 // number is an issue or pull request of hashicorp/raft. We know of none for the other bugs.

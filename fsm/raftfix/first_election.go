@@ -8,74 +8,121 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The first election after a start prefers the newest log.
+// An election that depends on a newly started voter prefers the newest log.
 //
 // Raft assumes that a voter never forgets an entry. A voter that was restored from an old disk image has forgotten some,
 // so it can help to elect a candidate that lacks committed entries. Any voter that still has those entries rejects that
-// candidate. A node that has seen no commit since its start therefore waits briefly for all pre-vote responses, and treats
-// a single rejection as a veto. The voter with the newest log then wins when its own election timer fires.
+// candidate. A node cannot tell that it was restored, so its pre-vote is provisional until it has seen a commit since its
+// start. A provisional pre-vote counts only after the candidate has heard from all reachable voters, and a single
+// rejection is a veto. The voter with the newest log then wins when its own election timer fires.
+//
+// A voter rejects an older log without waiting for its disk (see Raft.answerPreVote), so a slow voter keeps its veto. An
+// election that needs no provisional pre-vote waits for nothing.
 const (
-	// vetoWait limits the wait for pre-vote responses, so that an unreachable voter cannot block the election. It must be
-	// well below the election timeout.
-	vetoWait = 200 * time.Millisecond
-	// maxVetoedRounds limits the vetoes, because the voter with the newest log may be unable to win an election itself.
-	maxVetoedRounds = 8
+	// silentWait is how long a candidate waits for a voter whose previous call timed out. It is well below the election
+	// timeout, so that a dead or frozen voter delays the election only once, by rpcTimeout.
+	silentWait = 200 * time.Millisecond
+	// maxVetoedRounds limits the vetoes, because the voter with the newest log may be unable to win an election itself,
+	// for example if its disk hangs. The rounds take about 24 s, which is enough for that voter to campaign twice with
+	// maxElectionTimeout.
+	maxVetoedRounds = 20
 )
 
-// firstElection tracks this node's pre-vote rounds until the node sees a commit.
+// markProvisional marks a pre-vote as provisional. The response has no field for that, so the mark is the absence of the
+// sender's ID, which Raft always sets and never reads.
+func markProvisional(resp *raft.RequestPreVoteResponse) { resp.ID = nil }
+
+func isProvisional(resp *raft.RequestPreVoteResponse) bool { return len(resp.ID) == 0 }
+
+// firstElection tracks this node's pre-vote rounds, to apply vetoes.
 type firstElection struct {
-	mu           sync.Mutex // also guards the mutable fields of each preVoteRound
-	latest       *preVoteRound
-	vetoedRounds int
+	mu     sync.Mutex // also guards the mutable fields of each preVoteRound
+	latest *preVoteRound
+
+	// A commit ends an election, so silent and heldRounds are reset when the commit index changes.
+	commitIndex uint64
+	silent      map[raft.ServerID]bool // the voters whose latest call timed out
+	heldRounds  int                    // the rounds in which a pre-vote had to wait for vetoes
 }
 
 // preVoteRound tracks the responses to one pre-vote request, which Raft sends to all other voters.
 type preVoteRound struct {
 	request *raft.RequestPreVoteRequest // identifies the round, because Raft passes the same pointer for each voter
-	waiting context.Context             // done after vetoWait, or when all calls have returned
+	waiting context.Context             // done after rpcTimeout, or when awaited is 0
 	endWait context.CancelFunc
 
-	pending  int  // calls that have not returned
+	awaited  int  // voters that the round still waits for
 	rejected bool // a voter has rejected the request
-	vetoed   bool // a granted pre-vote was discarded because of a rejection
+	isHeld   bool // the round is counted in heldRounds
 }
 
-// roundOf returns the pre-vote round that a request belongs to. It returns nil if a single rejection can no longer veto
-// this node's candidacy, because the node has seen a commit or has reached maxVetoedRounds.
-func (e *firstElection) roundOf(r *raft.Raft, request *raft.RequestPreVoteRequest) *preVoteRound {
+// requestPreVote runs call, which sends the request to one voter and fills in resp. It withdraws a granted pre-vote if
+// that is provisional or this node's own pre-vote is, and another voter rejects the request.
+func (e *firstElection) requestPreVote(r *raft.Raft, voter raft.ServerID,
+	request *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse, call func() error) error {
+	round, isSilent := e.join(r, voter, request)
+	release := sync.OnceFunc(func() { e.release(round) })
+	if isSilent {
+		defer time.AfterFunc(silentWait, release).Stop()
+	}
+
+	start := time.Now()
+	err := call()
+	e.mu.Lock()
+	e.silent[voter] = err != nil && time.Since(start) > silentWait
+	round.rejected = round.rejected || (err == nil && !resp.Granted)
+	e.mu.Unlock()
+	release()
+
+	if err == nil && resp.Granted && (isProvisional(resp) || r.CommitIndex() == 0) {
+		resp.Granted = !e.awaitVeto(round)
+	}
+	return err
+}
+
+// join returns the round that a request belongs to, and whether the previous call to the voter timed out.
+func (e *firstElection) join(r *raft.Raft, voter raft.ServerID, request *raft.RequestPreVoteRequest) (_ *preVoteRound, isSilent bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if r == nil || r.CommitIndex() > 0 || e.vetoedRounds >= maxVetoedRounds {
-		return nil
+	if index := r.CommitIndex(); e.silent == nil || index != e.commitIndex {
+		e.commitIndex = index
+		e.silent = make(map[raft.ServerID]bool)
+		e.heldRounds = 0
 	}
 
 	if e.latest == nil || e.latest.request != request {
-		e.latest = &preVoteRound{request: request, pending: len(voters(r)) - 1}
-		e.latest.waiting, e.latest.endWait = context.WithTimeout(context.Background(), vetoWait)
+		e.latest = &preVoteRound{request: request, awaited: len(voters(r)) - 1}
+		e.latest.waiting, e.latest.endWait = context.WithTimeout(context.Background(), rpcTimeout)
 	}
-	return e.latest
+	return e.latest, e.silent[voter]
 }
 
-// record notes that one call of the round has returned. A failed call is not a rejection.
-func (e *firstElection) record(round *preVoteRound, rejected bool) {
+// release ends the round's wait for one voter.
+func (e *firstElection) release(round *preVoteRound) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	round.rejected = round.rejected || rejected
-	round.pending--
-	if round.pending <= 0 {
+	round.awaited--
+	if round.awaited <= 0 {
 		round.endWait()
 	}
 }
 
-// awaitVeto waits for the other responses of the round, and reports whether a granted pre-vote must be discarded.
+// awaitVeto waits for the other responses of the round, and reports whether one is a rejection. After maxVetoedRounds it
+// returns false at once. A round counts even without a veto, because its wait may outlast the election timeout.
 func (e *firstElection) awaitVeto(round *preVoteRound) bool {
-	<-round.waiting.Done()
+	e.mu.Lock()
+	if !round.isHeld && e.heldRounds < maxVetoedRounds {
+		round.isHeld = true
+		e.heldRounds++
+	}
+	isHeld := round.isHeld
+	e.mu.Unlock()
+	if !isHeld {
+		return false
+	}
 
+	<-round.waiting.Done()
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if round.rejected && !round.vetoed {
-		round.vetoed = true
-		e.vetoedRounds++
-	}
-	return round.vetoed
+	return round.rejected
 }

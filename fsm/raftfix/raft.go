@@ -31,6 +31,7 @@ type Raft struct {
 	background    sync.WaitGroup
 	abdicatedTerm atomic.Uint64 // the last term in which Abdicate succeeded
 
+	requests    chan raft.RPC             // passes RPCs from Raft.dispatch to Raft.receive
 	heartbeats  chan raft.RPC             // queues heartbeats for Raft's main loop; read by Raft.receive
 	heartbeatAt atomic.Pointer[time.Time] // when onHeartbeat last responded
 	isStuck     atomic.Bool               // the disk is hung; see SetStuck
@@ -56,6 +57,7 @@ func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Strea
 
 	r.transport.raft.Store(r.Raft)
 	r.transport.NetworkTransport.SetHeartbeatHandler(r.onHeartbeat)
+	r.background.Go(r.accept)
 	r.background.Go(r.receive)
 	if err := r.electSoleVoter(conf); err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot start raft: %w", err), r.Close())
@@ -86,7 +88,7 @@ func load(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Stream
 
 	r := &Raft{
 		transport: newTransport(conf, store, streams), lease: conf.LeaderLeaseTimeout,
-		snapshotLock: make(chan struct{}, 1), heartbeats: make(chan raft.RPC, 1),
+		snapshotLock: make(chan struct{}, 1), requests: make(chan raft.RPC), heartbeats: make(chan raft.RPC, 1),
 	}
 	r.guard, _ = machine.(Guard)
 	err := catchPanic(func() error {
@@ -211,8 +213,33 @@ const pruneInterval = 5 * time.Second
 
 var errBadSnapshotSize = errors.New("the snapshot is incomplete or too large")
 
-// receive passes inbound RPCs to Raft until Close, and alters those that Raft would handle wrongly. It also prunes the
-// servers that have left.
+// accept takes inbound RPCs until Close. Each gets a goroutine, so that a pre-vote request never queues behind an RPC
+// that waits for Raft's main loop. A stream has one RPC at a time, so its RPCs stay in order.
+func (r *Raft) accept() {
+	for {
+		select {
+		case rpc := <-r.transport.NetworkTransport.Consumer():
+			r.background.Go(func() { r.dispatch(rpc) })
+		case <-r.transport.closing:
+			return
+		}
+	}
+}
+
+func (r *Raft) dispatch(rpc raft.RPC) {
+	if c, ok := rpc.Command.(*raft.RequestPreVoteRequest); ok {
+		r.answerPreVote(rpc, c)
+		return
+	}
+
+	select {
+	case r.requests <- rpc:
+	case <-r.transport.closing:
+	}
+}
+
+// receive passes the other RPCs to Raft one by one until Close, and alters those that Raft would handle wrongly. It also
+// prunes the servers that have left.
 func (r *Raft) receive() {
 	prune := time.NewTicker(pruneInterval)
 	defer prune.Stop()
@@ -221,7 +248,7 @@ func (r *Raft) receive() {
 		select {
 		case <-prune.C:
 			r.transport.pruneFollowers(r.GetConfiguration().Configuration().Servers)
-		case rpc := <-r.transport.NetworkTransport.Consumer():
+		case rpc := <-r.requests:
 			r.handle(rpc)
 		case rpc := <-r.heartbeats:
 			r.handle(rpc)
@@ -251,12 +278,6 @@ func (r *Raft) handle(rpc raft.RPC) {
 		}
 	case *raft.RequestVoteRequest:
 		r.prepareVote(c)
-	case *raft.RequestPreVoteRequest:
-		if r.isStoringVote(c.Term) {
-			rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: r.transport.header(), Term: c.Term}, nil)
-			return
-		}
-		r.preparePreVote(c)
 	}
 	r.deliver(rpc)
 }

@@ -28,7 +28,7 @@ const (
 // errDeposed means that this node's Raft has seen a later term than that of the request.
 var errDeposed = errors.New("this node is no longer the Raft leader")
 
-// transport is Raft's NetworkTransport, with checks on outbound RPCs. Raft.receive checks the inbound ones.
+// transport is Raft's NetworkTransport, with checks on outbound RPCs. Raft.accept takes the inbound ones.
 type transport struct {
 	*raft.NetworkTransport // for inbound RPCs
 	newClient              func() *raft.NetworkTransport
@@ -305,12 +305,14 @@ func (t *transport) isCandidateIn(term uint64) bool {
 
 func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,
 	args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	round := t.firstElection.roundOf(t.raft.Load(), args)
-	err := retryOnDeadStreams(func() error { return t.client(id).RequestPreVote(id, target, args, resp) })
-	if round != nil {
-		t.firstElection.record(round, err == nil && !resp.Granted)
-		resp.Granted = resp.Granted && !t.firstElection.awaitVeto(round)
+	r := t.raft.Load()
+	if r == nil {
+		return raft.ErrTransportShutdown // Raft is only being loaded, and must not campaign
 	}
+
+	err := t.firstElection.requestPreVote(r, id, args, resp, func() error {
+		return retryOnDeadStreams(func() error { return t.client(id).RequestPreVote(id, target, args, resp) })
+	})
 	return cmp.Or(err, checkTermAndIndex(resp))
 }
 

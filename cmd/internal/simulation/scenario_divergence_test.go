@@ -326,3 +326,23 @@ func TestTwoNodeClusterReportsDivergenceWithoutFencingEitherNode(t *testing.T) {
 		}
 	})
 }
+
+// The restored node starts while the only current voter is still storing the term of its own election.
+func TestNewestLogWinsOnSlowDiskWhenRestoredNodeStartsLast(t *testing.T) {
+	t.Parallel()
+	runWithImages(t, 3, func(ic *imageCluster) {
+		ic.form()
+		ic.restoreBesideLaggingMinority(1)
+		ic.c.mayDiverge.Store(false)
+
+		ic.openEach("n3", "n1")
+		ic.disk("n3").syncTime.Store(int64(700 * time.Millisecond))
+		time.Sleep(700 * time.Millisecond)
+		ic.open("n2")
+		time.Sleep(reportedWithin)
+		ic.disk("n3").syncTime.Store(0)
+
+		ic.c.awaitOneCluster(ic.names...)
+		ic.c.expectAll(ic.keys, "new", ic.names...)
+	})
+}
