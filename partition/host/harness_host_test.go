@@ -47,6 +47,8 @@ func (a standaloneCluster) WaitFor(ctx context.Context, wanted func(*partition.M
 	return nil, ctx.Err()
 }
 
+func (standaloneCluster) Leader() (partition.NodeID, bool) { return 1, true }
+
 func (standaloneCluster) ChangeReplicas(ctx context.Context, _ []partition.Change) error {
 	<-ctx.Done()
 	return ctx.Err()

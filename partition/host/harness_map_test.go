@@ -156,6 +156,8 @@ func (s *mapOnNode) WaitFor(ctx context.Context, wanted func(*partition.Map) boo
 	}
 }
 
+func (*mapOnNode) Leader() (partition.NodeID, bool) { return 1, true }
+
 // ChangeReplicas applies the valid changes, and returns when this node has seen the result.
 func (s *mapOnNode) ChangeReplicas(ctx context.Context, changes []partition.Change) error {
 	return s.propose(ctx, func(m *partition.Map) {

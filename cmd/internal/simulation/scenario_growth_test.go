@@ -2,9 +2,12 @@ package simulation
 
 import (
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"pipelinedht/partition"
 )
 
 // restartLoneNode stops node a, and starts it with other options. It checks that a request right after the start succeeds.
@@ -47,6 +50,33 @@ func TestSingleNodeKeepsServingWhileItGrowsToThree(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A drop that either node proposed during the outage would take effect afterwards, even if a third node had joined by then.
+func TestTwoNodesStayInSyncAfterNetworkOutage(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		c.partitions = 4
+		m := startMachines(c, dir, "a", "b")
+		c.joinFirst(m.names)
+		c.awaitOneCluster(m.names...)
+		time.Sleep(3 * time.Second) // for the leader to promote the second voter
+
+		heal := c.cutOff("a", "b")
+		time.Sleep(8 * time.Second)
+		heal()
+
+		ctx, cancel := timeout(10 * time.Second)
+		defer cancel()
+		shrunk, err := c.node("a").Membership().Raft.WaitFor(ctx, func(m *partition.Map) bool {
+			return slices.ContainsFunc(m.Rows, func(row partition.Row) bool { return len(row.InSync) < 2 })
+		})
+		if err == nil {
+			c.t.Errorf("after the outage: got the partitions %+v, want both nodes in sync", shrunk.Rows)
+		}
+		c.putAll("a", c.keyOfEach(), "v")
+	})
 }
 
 func TestImageFromBeforeGrowthDoesNotServeWhileItsPeersAreCutOff(t *testing.T) {
