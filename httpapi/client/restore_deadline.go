@@ -90,12 +90,20 @@ func (d *batchDeadlines) next(a *batchAttempt) (partition.Time, error) {
 	return reading.After(time.Since(readAt) + max(minBatchLifetime, 2*d.slowest*time.Duration(growth))), nil
 }
 
-// probeLength returns how many of the writes to send first. That is all of them once the link has been measured.
-func (d *batchDeadlines) probeLength(writes []record.Operation) int {
+// batchLength returns how many of the writes to send next. After a slow attempt, batches grow only by doubling. A sudden
+// full batch would get a deadline many minutes away, and the restore would have to wait that long if it abandoned the batch.
+func (d *batchDeadlines) batchLength(writes []record.Operation) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for n, bytes := 0, 0; n < len(writes) && d.largest == 0; n++ {
-		if bytes >= probeBytes {
+	limit := int64(probeBytes)
+	if d.largest > 0 {
+		growth := max(2, minBatchLifetime/max(2*d.slowest, time.Millisecond))
+		limit = int64(max(d.largest, probeBytes)) * int64(growth)
+	}
+
+	bytes := 0
+	for n := range writes {
+		if int64(bytes) >= limit {
 			return n
 		}
 		bytes += len(writes[n].Key) + len(writes[n].Value)

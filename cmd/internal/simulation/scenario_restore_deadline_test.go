@@ -153,6 +153,28 @@ func TestRestoreSendsItsFirstDataOnceOverSlowLink(t *testing.T) {
 	})
 }
 
+func TestSlowFirstBatchDoesNotMakeRestoreWaitMinutesForAbandonedBatch(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		const stall = 8 * time.Second
+		keys := c.startWithKeysToRestore()
+		c.putAll("a", numbered("other", 50), strings.Repeat("v", 5000)+"\x00")
+		batches := 0
+		var abandoned time.Time
+		c.backUpAndRestore(keys, func([]byte) bool {
+			switch batches++; batches {
+			case 1:
+				time.Sleep(stall)
+			case 2:
+				abandoned = time.Now()
+			}
+			return batches != 2
+		})
+		if waited := time.Since(abandoned); waited > 5*stall {
+			t.Errorf("the restore ended %v after the abandoned batch, in simulated time, want at most %v", waited, 5*stall)
+		}
+	})
+}
+
 func TestUndisturbedRestoreWaitsForNoDeadline(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		var sent time.Time
