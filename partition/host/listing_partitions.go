@@ -3,6 +3,7 @@ package host
 import (
 	"bytes"
 	"errors"
+	"slices"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
@@ -36,7 +37,7 @@ func (r *pageReader) openPartitions() (served []*merge.Stream, err error) {
 	reads := make([]partitionRead, len(l.Partitions))
 	readAll(len(l.Partitions), func(i int) {
 		streams[i] = merge.Stream{Partition: l.Partitions[i], After: merge.Cursor(l), ReadAhead: first}
-		reads[i] = r.readKeys(l, &streams[i], l.Bytes/len(l.Partitions))
+		reads[i] = r.readKeys(&streams[i], l.Bytes/len(l.Partitions))
 	})
 
 	var expired [][]byte
@@ -47,12 +48,12 @@ func (r *pageReader) openPartitions() (served []*merge.Stream, err error) {
 		return nil, err
 	}
 
-	// Read the clock once for all partitions. A clock read would be half the cost of checking a partition without
-	// matching keys.
 	now := r.core.clock()
+	contended := slices.Sorted(slices.Values(r.contended(now)))
 	for i, p := range l.Partitions {
 		if r.refused[p] == nil {
-			r.refused.add(p, r.confirm(&streams[i], reads[i], now))
+			_, isContended := slices.BinarySearch(contended, p)
+			r.refused.add(p, r.confirm(&streams[i], reads[i], isContended, now))
 		}
 		if r.refused[p] == nil {
 			served = append(served, &streams[i])
@@ -86,12 +87,12 @@ func (r *pageReader) readMoreOfPartition(s *merge.Stream) error {
 //
 // As in executor.tryRead, it reads the store first, and then has the core check the result.
 func (r *pageReader) readPartition(s *merge.Stream, budget int) error {
-	read := r.readKeys(r.listing, s, budget)
+	read := r.readKeys(s, budget)
 	r.scanned += seekCost + read.records
 	if err := r.deleteExpired(read.expired); err != nil {
 		return err
 	}
-	return r.confirm(s, read, r.core.clock())
+	return r.confirm(s, read, true, r.core.clock())
 }
 
 type partitionRead struct {
@@ -102,8 +103,9 @@ type partitionRead struct {
 }
 
 // confirm has the core check a range's term and leases, rereads the keys that are locked, pending or expired, and puts
-// the result into the stream. The caller must read the store first, and then the clock.
-func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Instant) error {
+// the result into the stream. The caller must read the store first, and then the clock. isContended is false if
+// pageReader.contended has already made the core's check.
+func (r *pageReader) confirm(s *merge.Stream, read partitionRead, isContended bool, now health.Instant) (err error) {
 	if read.exhausted {
 		s.Items = nil
 		s.Done = true
@@ -114,9 +116,11 @@ func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Ins
 	}
 
 	covered := read.covered(r.listing)
-	keysToReread, err := r.core.pending(r.routes, s.Partition, covered, now)
-	if err != nil {
-		return err
+	var keysToReread [][]byte
+	if isContended {
+		if keysToReread, err = r.core.pending(r.routes, s.Partition, covered, now); err != nil {
+			return err
+		}
 	}
 	keysToReread = r.appendLocked(keysToReread, s.Partition, covered)
 	if read.extendPastFolderKey(r.listing) && r.routes.PartitionOf(read.last) == s.Partition {
@@ -134,8 +138,9 @@ func (r *pageReader) confirm(s *merge.Stream, read partitionRead, now health.Ins
 }
 
 // readKeys reads the next keys that have a value in this node's replica, up to about budget bytes.
-func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) partitionRead {
-	slot := ls.replicas.slot(s.Partition)
+func (r *pageReader) readKeys(s *merge.Stream, budget int) partitionRead {
+	l := r.listing
+	slot := r.replicas.slot(s.Partition)
 	rest, ok := rangeAfter(l, s.After)
 	if slot == noSlot || !ok {
 		return partitionRead{rest: rest, exhausted: !ok}
@@ -144,40 +149,44 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream, budget int) 
 	read := partitionRead{rest: rest}
 	maxValue := eagerValueLimit(l)
 	var folder []byte // the common prefix of the last key
-	take := func(r cachedRecord) (more bool) {
+	take := func(rec cachedRecord) (more bool) {
 		read.records++
-		read.last = r.key
-		if !r.Tombstone {
-			res := partition.Result{Record: r.Record}
-			if err := ls.ttlClock.setTTL(&res); errors.Is(err, replica.ErrExpired) {
-				read.expired = append(read.expired, r.key)
+		read.last = rec.key
+		if !rec.Tombstone {
+			res := partition.Result{Record: rec.Record}
+			if err := r.ttlClock.setTTL(&res); errors.Is(err, replica.ErrExpired) {
+				read.expired = append(read.expired, rec.key)
 			} else if err != nil {
 				read.err = err
 				return false
 			}
 
-			read.items = append(read.items, itemFor(l, r.key, r.Record, res.TTL, maxValue))
-			budget -= len(r.key)
+			size := len(rec.key)
 			if l.Values {
-				budget -= len(r.Value) + r.LeftOut
+				size += len(rec.Value) + rec.LeftOut
 			}
+			if read.items == nil { // expect the other records to be like the first
+				read.items = make([]partition.Listed, 0, min(s.ReadAhead, 1+budget/max(size, 1)))
+			}
+			read.items = append(read.items, itemFor(l, rec.key, rec.Record, res.TTL, maxValue))
+			budget -= size
 
 			// Stop at the second key with the same common prefix. The merge lists the prefix once and skips its other
 			// keys.
-			if folder != nil && bytes.HasPrefix(r.key, folder) {
+			if folder != nil && bytes.HasPrefix(rec.key, folder) {
 				return false
 			}
-			folder = l.CommonPrefix(r.key)
+			folder = l.CommonPrefix(rec.key)
 		}
 		return read.records < s.ReadAhead && budget >= 0
 	}
 
-	done, err := ls.replicas.states[s.Partition].readAhead.read(&scan{
-		keyRange: rest, order: orderOf(l), store: ls.store, slot: slot, partitions: len(ls.replicas.states),
+	done, err := r.replicas.states[s.Partition].readAhead.read(&scan{
+		keyRange: rest, order: orderOf(l), store: r.store, slot: slot, partitions: max(r.primaries, len(l.Partitions)),
 		maxValue: max(maxValue, 0), take: take,
 	})
 	if err != nil {
-		read.err = ls.replicas.failRead(s.Partition, slot, err)
+		read.err = r.replicas.failRead(s.Partition, slot, err)
 	}
 	if done {
 		read.last = nil

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"slices"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
@@ -59,6 +60,9 @@ func (h *Host) adoptMap() {
 		self, ok := m.Peer(h.cfg.Self)
 		showsThisIncarnation := ok && self.Incarnation == h.cfg.Incarnation
 		h.router.Adopt(m, old.Up || showsThisIncarnation)
+		if old.Map != nil && !slices.Equal(old.LedBy(h.cfg.Self), h.router.Routes().LedBy(h.cfg.Self)) {
+			h.replicas.clearReadAhead()
+		}
 	})
 }
 

@@ -5,10 +5,12 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/merge"
 	"pipelinedht/partition/replica"
+	"pipelinedht/partition/rpc"
 )
 
 // page returns a page through node 1.
@@ -170,6 +172,68 @@ func TestReadAheadReadsNoValuesForKeyListing(t *testing.T) {
 		})
 		if read := disk.cost(func() { w.page(partition.Listing{Limit: 10, Bytes: 1 << 20}) }); read > partitions*size/4 {
 			t.Errorf("a page of 10 keys read %d bytes", read)
+		}
+	})
+}
+
+// Otherwise the ranges that were sized for fewer primaries would exceed readAheadBytes together with the new ones.
+func TestReadAheadIsEmptiedWhenNodeGetsMorePrimaries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := threeNodes(t)
+		defer w.close()
+		w.setIndexed(false)
+		w.put(1, "k", "v")
+		cachedRanges := func() (ranges int) {
+			for i := range w.node(1).replicas.states {
+				cache := &w.node(1).replicas.states[i].readAhead
+				cache.mu.Lock()
+				ranges += len(cache.ranges)
+				cache.mu.Unlock()
+			}
+			return ranges
+		}
+
+		w.page(partition.Listing{Values: true, Bytes: 1 << 20})
+		before := cachedRanges()
+		w.isolate(2, true)
+		time.Sleep(10 * time.Second)
+		if after := cachedRanges(); before == 0 || after != 0 {
+			t.Errorf("got %d cached ranges before the failover and %d after it, want some and then none", before, after)
+		}
+	})
+}
+
+func TestOnlyNextPageOfExportSkipsKeyIndex(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := meteredNode(t, 64)
+		defer w.close()
+		w.setIndexed(true)
+		w.writeAll(3*maxLookups, func(i int) partition.Op {
+			return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%05d", i), Value: []byte("v")}
+		})
+		export := partition.Listing{Values: true, Bytes: 128 << 10}
+		next := merge.Rest(&export, w.page(export).Next)
+		short := next
+		short.Limit = 10
+
+		for name, tt := range map[string]struct {
+			listing partition.Listing
+			skips   bool
+		}{
+			"the next page":           {next, true},
+			"a short page":            {short, false},
+			"a poll for further keys": {merge.Rest(&export, []byte("key99999")), false},
+		} {
+			routes := w.node(1).router.Routes()
+			r, err := w.node(1).listings.newPageReader(rpc.NewCaller(t.Context()), routes, &tt.listing, routes.Version)
+			if err != nil {
+				t.Fatal(err)
+			}
+			index, err := r.openIndex()
+			if skips := index == nil && r.scanned == 0; skips != tt.skips || err != nil {
+				t.Errorf("%s skips the index: %t (error: %v), want %t", name, skips, err, tt.skips)
+			}
+			r.close()
 		}
 	})
 }
