@@ -46,9 +46,19 @@ const (
 
 // One in sizeSampling deletes reads the value that it deletes, to learn its size. Reading all would be too slow: one
 // goroutine fills the batch while all writes wait, and in a large store a read goes to disk.
-const sizeSampling = 16
+//
+// A data record has at most 4 KiB of value, so a sparser sample typically misses no more than minGarbageBytes.
+const sizeSampling, recordSampling = 16, 64
 
-func isSampled(key []byte) bool { return xxhash.Sum64(key)%sizeSampling == 0 }
+// samplingOf returns for how many deletes a sampled engine key stands.
+func samplingOf(key []byte) int {
+	if key[slotLen] == kindData {
+		return recordSampling
+	}
+	return sizeSampling
+}
+
+func isSampled(key []byte) bool { return xxhash.Sum64(key)%uint64(samplingOf(key)) == 0 }
 
 // deleteSized deletes a key whose value has the given size. Pebble and reclaim use the size only to decide what is
 // worth compacting, so it may be wrong.
@@ -57,12 +67,12 @@ func (b *Batch) deleteSized(key []byte, size int) {
 }
 
 // deleteSampled deletes a key whose value has an unknown size. For a sample of the keys, it reads the size and
-// multiplies it by sizeSampling, so that the total over many deletes is about right.
+// multiplies it by samplingOf, so that the total over many deletes is about right.
 func (b *Batch) deleteSampled(key []byte) {
 	size := 0
 	if isSampled(key) && !b.store.InMemory() {
 		value, closer, _, _ := b.store.from.get(key) // ignore the error: a corrupt value must be deleted too
-		size = len(value) * sizeSampling
+		size = len(value) * samplingOf(key)
 		closer.Close()
 	}
 	b.deleteSized(key, size)
