@@ -46,7 +46,7 @@ func (r *recoveryPlan) findSurvivors(ctx context.Context, mbr *member.Member) []
 // describeSplit says how to merge the clusters that m's recovery has created, and is empty if there is no other. It takes up
 // to joinrpc.InfoTimeout.
 func describeSplit(ctx context.Context, mbr *member.Member, m *partition.Map) remedy.Advice {
-	if m.Recovery == nil {
+	if m.Recovery == nil || failpoint.On(failpoint.JoinRecovering) {
 		return remedy.Advice{}
 	}
 
