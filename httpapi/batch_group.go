@@ -9,9 +9,9 @@ import (
 )
 
 // A batch executes its groups sequentially, and each group costs every replica an fsync, so the group size determines
-// the speed of a bulk load. An ordinary group is limited to one read buffer, which every connection may use. A long
-// batch of writes uses large groups instead. A node allows only a few large groups at a time. When none is available,
-// the batch uses an ordinary group instead of waiting.
+// the speed of a bulk load. An ordinary group is limited to one read buffer, which every connection may use, and to
+// maxGroupLines. A longer batch of writes uses large groups instead. A node allows only a few large groups at a time.
+// When none is available, the batch uses an ordinary group instead of waiting.
 
 const (
 	maxGroupLines      = 256
