@@ -49,7 +49,10 @@ func (f failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 		return f.openForWrite(func() (vfs.File, error) { return f.createManifest(name, c) })
 	}
 	if c == compactionCategory {
-		return f.createForCompaction(name, c)
+		return bufferTable(f.createForCompaction(name, c))
+	}
+	if c == flushCategory {
+		return bufferTable(f.openForWrite(func() (vfs.File, error) { return f.FS.Create(name, c) }))
 	}
 	return f.openForWrite(func() (vfs.File, error) { return f.wrapIfWAL(name)(f.FS.Create(name, c)) })
 }
