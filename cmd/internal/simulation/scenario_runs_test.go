@@ -54,32 +54,40 @@ func TestRestoredRunKeepsNewerValues(t *testing.T) {
 	runSim(t, func(c *cluster) { harness.Must(t, c.restoreRunOverOtherKeys()) })
 }
 
-// A run's writes are stored together, but each keeps its own operation ID. Adds show whether a retry has applied one twice.
+// addInRunsThroughFailover sends runs of adds, and kills a primary that has replicated its runs, but has not responded. It
+// returns an error if a retry has applied an add twice.
+func (c *cluster) addInRunsThroughFailover() error {
+	c.partitions = 3
+	c.startCluster("a", "b", "c")
+	user := c.goClient("a")
+	defer user.Close()
+	var adds []client.Op
+	for _, key := range numbered("k", 300) {
+		adds = append(adds, client.Op{Key: key, Op: "add", By: new(int64(1))})
+	}
+
+	c.net.slow(20 * time.Millisecond)
+	background(c, func() bool {
+		time.Sleep(70 * time.Millisecond) // a's request has reached b, and b's entries its followers
+		c.kill("b")
+		return true
+	})
+	for result, err := range user.Batch(c.ctx, slices.Values(adds)) {
+		if err != nil || result.Status != http.StatusOK {
+			c.t.Fatalf("got %+v, %v, want a sum", result, err)
+		}
+		if string(result.Value) != "1" {
+			return fmt.Errorf("key %s: got the sum %s, want 1", result.Key, result.Value)
+		}
+	}
+	if c.node("b") != nil {
+		c.t.Error("the batch has ended before the failure")
+	}
+	return nil
+}
+
+// A run's writes are stored together, but each keeps its own operation ID.
 func TestRunIsAppliedOnceWhenItsPrimaryDiesBeforeResponding(t *testing.T) {
 	t.Parallel()
-	runSim(t, func(c *cluster) {
-		c.partitions = 3
-		c.startCluster("a", "b", "c")
-		user := c.goClient("a")
-		defer user.Close()
-		var adds []client.Op
-		for _, key := range numbered("k", 300) {
-			adds = append(adds, client.Op{Key: key, Op: "add", By: new(int64(1))})
-		}
-
-		c.net.slow(20 * time.Millisecond)
-		background(c, func() bool {
-			time.Sleep(70 * time.Millisecond) // a's request has reached b, and b's entries its followers
-			c.kill("b")
-			return true
-		})
-		for result, err := range user.Batch(c.ctx, slices.Values(adds)) {
-			if err != nil || result.Status != http.StatusOK || string(result.Value) != "1" {
-				t.Fatalf("got %+v, %v, want the sum 1", result, err)
-			}
-		}
-		if c.node("b") != nil {
-			t.Error("the batch has ended before the failure")
-		}
-	})
+	runSim(t, func(c *cluster) { harness.Must(t, c.addInRunsThroughFailover()) })
 }
