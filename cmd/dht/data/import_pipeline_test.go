@@ -262,7 +262,7 @@ func TestImportReportsFailureWhileInputIsBlocked(t *testing.T) {
 		p := &cli.Program{Stdout: io.Discard, Stderr: io.Discard, LookupEnv: func(string) (string, bool) { return "", false }}
 		i := &importer{p: p, count: p.NewKeyCounter(), duplicates: importfile.NewDuplicates()}
 		i.rows = newPipeline(t.Context(), c.batch, c.reachesNode, i.acknowledge)
-		i.sorter = newSorter(i.rows, func() int { return 1 })
+		i.sorter = newSorter(i.rows, func() []int { return []int{0} })
 		if err := i.open(io.MultiReader(strings.NewReader(text.String()), stalled), importfile.Options{}); err != nil {
 			t.Fatal(err)
 		}
