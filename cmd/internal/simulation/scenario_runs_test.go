@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/client"
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
 	"pipelinedht/tests/harness"
 )
 
@@ -66,9 +68,15 @@ func (c *cluster) addInRunsThroughFailover() error {
 		adds = append(adds, client.Op{Key: key, Op: "add", By: new(int64(1))})
 	}
 
-	c.net.slow(20 * time.Millisecond)
+	ledByB := partition.Of([]byte(c.keyAt("b", "k")), c.partitions)
+	hasRun := func(name string) bool {
+		return slices.ContainsFunc(c.storedReplicas(name), func(r storage.Replica) bool { return r.Partition == ledByB && r.Position.Last.Seq > 0 })
+	}
+	c.net.slow(50 * time.Millisecond)
 	background(c, func() bool {
-		time.Sleep(70 * time.Millisecond) // a's request has reached b, and b's entries its followers
+		for c.ctx.Err() == nil && !(hasRun("a") && hasRun("c")) {
+			time.Sleep(time.Millisecond)
+		}
 		c.kill("b")
 		return true
 	})
