@@ -50,6 +50,11 @@ func TestRestoreWorkerBatchesRecordsInBoundedMemory(t *testing.T) {
 		if err != nil || sent != keys || len(r.results) > maxRequests {
 			t.Errorf("%d primaries: got %v after %d records in %d requests", primaries, err, sent, len(r.results))
 		}
+		for _, stream := range r.streams {
+			if cap(stream.pending) > 0 {
+				t.Fatalf("%d primaries: an idle stream has room for %d records, want none", primaries, cap(stream.pending))
+			}
+		}
 	}
 }
 
