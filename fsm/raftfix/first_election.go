@@ -39,10 +39,12 @@ type firstElection struct {
 	mu     sync.Mutex // also guards the mutable fields of each preVoteRound
 	latest *preVoteRound
 
-	// A commit ends an election, so silent and heldRounds are reset when the commit index changes.
+	// A commit ends an election, so silent and quorumRounds are reset when the commit index changes.
 	commitIndex uint64
 	silent      map[raft.ServerID]bool // the voters whose latest call timed out
-	heldRounds  int                    // the rounds in which a pre-vote had to wait for vetoes
+	// quorumRounds counts the rounds in which a quorum granted the pre-vote. Only those rounds can be lost to a veto, or
+	// to the wait for one, so a node that waits for its peers to start does not use up maxVetoedRounds.
+	quorumRounds int
 }
 
 // preVoteRound tracks the responses to one pre-vote request, which Raft sends to all other voters.
@@ -50,10 +52,11 @@ type preVoteRound struct {
 	request *raft.RequestPreVoteRequest // identifies the round, because Raft passes the same pointer for each voter
 	waiting context.Context             // done after rpcTimeout, or when awaited is 0
 	endWait context.CancelFunc
+	mayVeto bool // false after maxVetoedRounds
 
 	awaited  int  // voters that the round still waits for
+	needed   int  // pre-votes that the round still needs for a quorum; negative if it has more
 	rejected bool // a voter has rejected the request
-	isHeld   bool // the round is counted in heldRounds
 }
 
 // requestPreVote runs call, which sends the request to one voter and fills in resp. It withdraws a granted pre-vote if
@@ -70,11 +73,13 @@ func (e *firstElection) requestPreVote(r *raft.Raft, voter raft.ServerID,
 	err := call()
 	e.mu.Lock()
 	e.silent[voter] = err != nil && time.Since(start) > silentWait
-	round.rejected = round.rejected || (err == nil && !resp.Granted)
+	if err == nil {
+		e.recordLocked(round, resp.Granted)
+	}
 	e.mu.Unlock()
 	release()
 
-	if err == nil && resp.Granted && (isProvisional(resp) || r.CommitIndex() == 0) {
+	if err == nil && resp.Granted && round.mayVeto && (isProvisional(resp) || r.CommitIndex() == 0) {
 		resp.Granted = !e.awaitVeto(round)
 	}
 	return err
@@ -87,14 +92,27 @@ func (e *firstElection) join(r *raft.Raft, voter raft.ServerID, request *raft.Re
 	if index := r.CommitIndex(); e.silent == nil || index != e.commitIndex {
 		e.commitIndex = index
 		e.silent = make(map[raft.ServerID]bool)
-		e.heldRounds = 0
+		e.quorumRounds = 0
 	}
 
 	if e.latest == nil || e.latest.request != request {
-		e.latest = &preVoteRound{request: request, awaited: len(voters(r)) - 1}
+		n := len(voters(r))
+		e.latest = &preVoteRound{request: request, mayVeto: e.quorumRounds < maxVetoedRounds, awaited: n - 1, needed: n / 2}
 		e.latest.waiting, e.latest.endWait = context.WithTimeout(context.Background(), rpcTimeout)
 	}
 	return e.latest, e.silent[voter]
+}
+
+// recordLocked records one voter's response.
+func (e *firstElection) recordLocked(round *preVoteRound, granted bool) {
+	if !granted {
+		round.rejected = true
+		return
+	}
+	round.needed--
+	if round.needed == 0 {
+		e.quorumRounds++
+	}
 }
 
 // release ends the round's wait for one voter.
@@ -107,20 +125,8 @@ func (e *firstElection) release(round *preVoteRound) {
 	}
 }
 
-// awaitVeto waits for the other responses of the round, and reports whether one is a rejection. After maxVetoedRounds it
-// returns false at once. A round counts even without a veto, because its wait may outlast the election timeout.
+// awaitVeto waits for the other responses of the round, and reports whether one is a rejection.
 func (e *firstElection) awaitVeto(round *preVoteRound) bool {
-	e.mu.Lock()
-	if !round.isHeld && e.heldRounds < maxVetoedRounds {
-		round.isHeld = true
-		e.heldRounds++
-	}
-	isHeld := round.isHeld
-	e.mu.Unlock()
-	if !isHeld {
-		return false
-	}
-
 	<-round.waiting.Done()
 	e.mu.Lock()
 	defer e.mu.Unlock()

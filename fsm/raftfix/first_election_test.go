@@ -40,6 +40,26 @@ func TestLongestLogWinsFirstElection(t *testing.T) {
 	})
 }
 
+// Two of five voters grant each other's pre-votes, round after round, but cannot elect anyone.
+func TestLongestLogWinsFirstElectionAfterLongWaitForQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 5)
+		longest, others := c.stopWithOneLongerLog()
+		c.start(others[0])
+		c.start(others[1])
+		time.Sleep(time.Minute)
+
+		conf := c.start(longest).ReloadableConfig() // the others will campaign first
+		conf.HeartbeatTimeout, conf.ElectionTimeout = 3*time.Second, 3*time.Second
+		if err := c.up[longest].ReloadConfig(conf); err != nil {
+			t.Fatal(err)
+		}
+		c.start(others[2])
+
+		c.expectLeader(longest)
+	})
+}
+
 func TestVoterThatCannotWinDoesNotBlockFirstElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
