@@ -90,7 +90,7 @@ func (b *bench) compareCommands(selected []task) {
 		}
 
 		b.reportClients(fmt.Sprintf("%s, %d documents", t, b.keys), rows...)
-		if _, writes := preparations[t]; writes {
+		if _, writes := preparations[t]; writes && b.isSelected(otherClientsTitle) {
 			b.reportOtherClients(stores, tools, t)
 		}
 		for _, s := range stores {
@@ -186,6 +186,8 @@ func (b *bench) awaitIdle(servers []server) {
 	}
 }
 
+const otherClientsTitle = "Other clients meanwhile"
+
 // reportOtherClients prints the latency of a light load of reads and writes while a task runs, for our own stores.
 func (b *bench) reportOtherClients(stores []*store, tools map[*store]toolbox, t task) {
 	var rows []*row
@@ -206,7 +208,7 @@ func (b *bench) reportOtherClients(stores []*store, tools map[*store]toolbox, t 
 		}
 		rows = append(rows, r)
 	}
-	b.report("Other clients meanwhile", rows...)
+	b.report(otherClientsTitle, rows...)
 }
 
 // checkDocuments fails unless the store has as many documents as it should after a task.

@@ -98,7 +98,9 @@ func (b *bench) syscalls(r *row) int64 {
 func (b *bench) takeTurns(rows []*row) {
 	b.Helper()
 	for _, r := range rows {
-		b.runRound(r, b.roundTime/4) // to warm up
+		if r.prepare == nil { // otherwise the preparation warms up
+			b.runRound(r, b.roundTime/4)
+		}
 	}
 
 	order := slices.Clone(rows)
