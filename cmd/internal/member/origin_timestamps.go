@@ -48,7 +48,7 @@ func (mb *Member) PrepareRestores(requests []*partition.Request) error {
 // of partitions whose data the cluster may have lost, so that the merge sends all their records. The cases are:
 //
 //   - The cluster was rolled back to an earlier ring version. This affects all partitions.
-//   - The partition has restarted empty since this node left.
+//   - The partition has restarted empty since this node last wrote to its replica.
 //   - The partition has given up this node's writes (dht forget --lose-data). This may predate the node's last ring
 //     version, so the check uses the node's former ID.
 //   - The partition is unserved and waits for this node's former ID, because this node was recovered while cut off. The
@@ -68,7 +68,7 @@ func (mb *Member) PrepareRejoin(m *partition.Map) error {
 		}
 
 		row := &m.Rows[p]
-		if row.ResetAt > b.Version || row.GivenUp == b.Node {
+		if row.ResetAt > b.Version || slices.Contains(b.Reset, p) || row.GivenUp == b.Node {
 			return true
 		}
 		return countLive(health.View{Map: m}, row) == 0 && slices.Contains(row.InSync, b.Node)

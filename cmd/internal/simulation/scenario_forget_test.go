@@ -108,7 +108,7 @@ func TestNodeLearnsOfItsRemovalAfterAllPeersChangeIDs(t *testing.T) {
 	})
 }
 
-// A peer that reconnects at once learns from the Raft log that its partitions were reset. It must keep their data.
+// A forgotten peer keeps the data of its partitions, although the cluster has reset them.
 func TestForgottenPeerKeepsItsData(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startUnreplicated()
@@ -127,6 +127,42 @@ func TestForgottenPeerKeepsItsData(t *testing.T) {
 		c.join("c", "a")
 		c.expectAll(had, "v", "a", "b", "c")
 	})
+}
+
+// The peer's old records are no new writes, so they do not conflict with keys that the cluster has written again.
+//
+// Raft makes one last attempt to replicate to a removed server, after a backoff. With an outage of 6 s, that attempt usually reaches
+// the restarted peer. The test repeats until it has.
+func TestForgottenPeerThatKnowsOfResetRejoinsAfterClusterRewroteItsKey(t *testing.T) {
+	t.Parallel()
+	knowsOfReset := false
+	for attempt := 0; attempt < 20 && !knowsOfReset; attempt++ {
+		runSim(t, func(c *cluster) {
+			m := newMachines(c, memoryDir(c.t), "a", "b", "c")
+			m.openAll(func(cfg *Config) { cfg.Replicas = 1 })
+			c.joinFirst([]string{"a", "b", "c"})
+			c.putAll("a", numbered("k", 60), "v")
+			had := c.keys("c")
+
+			restart := m.kill([]string{"c"})
+			time.Sleep(6 * time.Second)
+			if report, err := c.forget("a", "c", true); err != nil || report.Lost == 0 {
+				t.Fatalf("forget c with its data: %+v, %v", report, err)
+			}
+			restart("c")
+			c.put("a", had[0], "later")
+			time.Sleep(15 * time.Second)
+			knowsOfReset = slices.ContainsFunc(c.node("c").Membership().Raft.Map().Rows, func(r partition.Row) bool { return r.ResetAt > 0 })
+
+			c.leave("c")
+			c.join("c", "a")
+			c.expect(had[0], "later", "a", "b", "c")
+			c.expectAll(had[1:], "v", "a", "b", "c")
+		})
+	}
+	if !knowsOfReset {
+		t.Error("c has never learned that its partitions were reset")
+	}
 }
 
 // A peer that returns after it was forgotten, but before it was dropped from the map, hands over its replicas.
