@@ -24,6 +24,7 @@ type bench struct {
 
 	clientRoundTrip time.Duration // latency between clients and this scope's nodes, but not among the nodes; 0 adds none
 	siteRoundTrip   time.Duration // latency among this scope's servers, whose clients are beside the first; 0 for a single site
+	skipsWarming    bool          // this scope does not read the keys that it has filled
 }
 
 // runPart runs one part and prints how long it took.

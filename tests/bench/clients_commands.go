@@ -61,6 +61,7 @@ func measureCommands(b *bench) {
 		b.scope(fmt.Sprint(size), func(b *bench) {
 			b.keys = size
 			b.valueBytes = smallValueBytes
+			b.skipsWarming = true // the first export reads all documents
 			b.compareCommands(selected)
 		})
 	}
