@@ -21,10 +21,11 @@ import (
 // gets its own log entry.
 
 const (
-	// roundKeys is a partition's share of a round. A watch may lag about 1,000 entries in each partition.
-	roundKeys = 128
+	// A partition's share of a round is half of what a watch may lag, within these bounds. Fewer rounds are cheaper: each
+	// round leaves deletes in all sstables, which compactions then rewrite.
+	minRoundKeys, maxRoundKeys = 128, 512
 	// A step takes no further partition once it has this many keys, or bytes of keys. Other clients' writes wait for the
-	// commit that stores a step, so the steps of three primaries are together no larger than a batch's group.
+	// commit that stores a step.
 	stepKeys, stepKeyBytes = 256, 64 << 10
 	// stepScanTime ends a step whose partitions have few keys, but are slow to read.
 	stepScanTime = 200 * time.Millisecond
@@ -107,8 +108,10 @@ func (ex *executor) findKeys(routes *router.Routes, p partition.ID, keys keyRang
 	found := foundKeys{to: keys.to}
 	var applied partition.Seq
 	var locked [][]byte
+	var roundKeys int
 	err := cmp.Or(ex.checkServed(p), ex.core.query(func(core *replica.Node) (err error) {
 		applied = core.Applied(p)
+		roundKeys = min(max(core.ChangefeedShare()/2, minRoundKeys), maxRoundKeys)
 		locked, err = ex.lockedKeys(core, routes, p, keys)
 		return err
 	}))
