@@ -41,7 +41,7 @@ type Bootstrap struct {
 	// PrepareRejoin.
 	Version partition.RingVersion `json:"version,omitempty"`
 	Node    partition.NodeID      `json:"node,omitempty"`
-	// Reset lists the kept partitions that the former cluster had already restarted empty at Version.
+	// Reset lists the partitions that had restarted empty at Version, since this node last wrote to their replicas.
 	Reset []partition.ID `json:"reset,omitempty"`
 	// HalfMerged is set if the node left a cluster before it had finished merging its keys. That cluster may have any
 	// of the keys.

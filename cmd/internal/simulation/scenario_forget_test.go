@@ -155,7 +155,16 @@ func TestForgottenPeerThatKnowsOfResetRejoinsAfterClusterRewroteItsKey(t *testin
 			knowsOfReset = slices.ContainsFunc(c.node("c").Membership().Raft.Map().Rows, func(r partition.Row) bool { return r.ResetAt > 0 })
 
 			c.leave("c")
+			isAwaited := background(c, func() bool {
+				ctx, cancel := timeout(time.Minute)
+				defer cancel()
+				_, err := c.node("a").Membership().Raft.WaitFor(ctx, func(m *partition.Map) bool { return m.CheckImported(0) != nil })
+				return err == nil
+			})
 			c.join("c", "a")
+			if !<-isAwaited && knowsOfReset {
+				t.Error("the cluster has not held the requests for missing keys during c's import")
+			}
 			c.expect(had[0], "later", "a", "b", "c")
 			c.expectAll(had[1:], "v", "a", "b", "c")
 		})
