@@ -24,8 +24,8 @@ const (
 	// A partition's share of a round is half of what a watch may lag, within these bounds. Fewer rounds are cheaper: each
 	// round leaves deletes in all sstables, which compactions then rewrite.
 	minRoundKeys, maxRoundKeys = 128, 512
-	// A step takes no further partition once it has this many keys, or bytes of keys. Other clients' writes wait for the
-	// commit that stores a step.
+	// A commit takes no further partition once it has this many keys, or bytes of keys. Other clients' writes wait for it, so
+	// the commits of three primaries are together no larger than a batch's group.
 	stepKeys, stepKeyBytes = 256, 64 << 10
 	// stepScanTime ends a step whose partitions have few keys, but are slow to read.
 	stepScanTime = 200 * time.Millisecond
@@ -39,8 +39,25 @@ type foundKeys struct {
 	bytes   int
 }
 
-// deleteStep executes an rpc.DeleteStep.
+// deleteStep executes an rpc.DeleteStep. A partition's share of a round is too large for one commit, so it is deleted in halves.
 func (ex *executor) deleteStep(caller rpc.Caller, routes *router.Routes, req *rpc.DeleteStep) error {
+	roundEnd := req.To
+	err := ex.deleteHalfShares(caller, routes, req)
+	if err != nil || req.IsFenced || req.Finished == 0 || bytes.Equal(req.To, roundEnd) {
+		return err
+	}
+
+	// If the second half fails, the first one's result still holds, and a later step meets the error again.
+	rest := rpc.DeleteStep{Partitions: req.Partitions[:req.Finished], Prefix: req.Prefix, From: req.To, To: roundEnd, Issued: req.Issued}
+	if ex.deleteHalfShares(caller, routes, &rest) == nil && rest.Finished == req.Finished {
+		req.To = rest.To
+	}
+	req.Deleted += rest.Deleted
+	return nil
+}
+
+// deleteHalfShares is like deleteStep, but takes only half of each partition's share, in one commit.
+func (ex *executor) deleteHalfShares(caller rpc.Caller, routes *router.Routes, req *rpc.DeleteStep) error {
 	if err := routes.CheckPartitions(req.Partitions...); err != nil {
 		return err
 	}
@@ -99,7 +116,7 @@ func (ex *executor) deleteStep(caller rpc.Caller, routes *router.Routes, req *rp
 	return cmp.Or(writeErr, scanErr)
 }
 
-// findKeys returns deletes for the first keys of a partition in a range.
+// findKeys returns deletes for the first keys of a partition in a range, up to half of its share of a round.
 //
 // It must miss no key that a read could have returned, so it takes a listing's steps in the same order: the locks, then the
 // store, then the leases and pending writes. A locked or pending key gets a delete even if the store has no value. The
@@ -131,7 +148,7 @@ func (ex *executor) findKeys(routes *router.Routes, p partition.ID, keys keyRang
 	if slot := ex.replicas.slot(p); slot != noSlot {
 		records := 0
 		err = ex.store.KeysBetween(slot, keys.from, keys.to, func(key []byte, rec partition.Record) bool {
-			if records == roundKeys || found.bytes >= stepKeyBytes {
+			if records == roundKeys/2 || found.bytes >= stepKeyBytes {
 				found.to = bytes.Clone(key)
 				return false
 			}
