@@ -21,14 +21,14 @@ import (
 // gets its own log entry.
 
 const (
-	// A partition's share of a round is half of what a watch may lag, within these bounds. Fewer rounds are cheaper: each
+	// A step deletes a partition's keys in slices of sliceKeys, or of sliceKeyBytes, each with its own commit. A slice takes no
+	// further partition once it is that large, because other clients' writes wait for its commit.
+	sliceKeys, sliceKeyBytes = 128, 64 << 10
+	// A partition's share of a round is half of what a watch may lag, and at most maxSlices. Fewer rounds are cheaper: each
 	// round leaves deletes in all sstables, which compactions then rewrite.
-	minRoundKeys, maxRoundKeys = 128, 512
-	// A commit takes no further partition once it has this many keys, or bytes of keys. Other clients' writes wait for it, so
-	// the commits of three primaries are together no larger than a batch's group.
-	stepKeys, stepKeyBytes = 256, 64 << 10
-	// stepScanTime ends a step whose partitions have few keys, but are slow to read.
-	stepScanTime = 200 * time.Millisecond
+	maxSlices = 4
+	// sliceScanTime ends a slice whose partitions have few keys, but are slow to read.
+	sliceScanTime = 200 * time.Millisecond
 )
 
 // foundKeys holds the deletes for the keys of one partition.
@@ -39,25 +39,33 @@ type foundKeys struct {
 	bytes   int
 }
 
-// deleteStep executes an rpc.DeleteStep. A partition's share of a round is too large for one commit, so it is deleted in halves.
+// deleteStep executes an rpc.DeleteStep. The first slice determines the step's partitions, and later ones raise their bound.
 func (ex *executor) deleteStep(caller rpc.Caller, routes *router.Routes, req *rpc.DeleteStep) error {
 	roundEnd := req.To
-	err := ex.deleteHalfShares(caller, routes, req)
-	if err != nil || req.IsFenced || req.Finished == 0 || bytes.Equal(req.To, roundEnd) {
+	if err := ex.deleteSlice(caller, routes, req); err != nil || req.IsFenced || req.Finished == 0 {
 		return err
 	}
 
-	// If the second half fails, the first one's result still holds, and a later step meets the error again.
-	rest := rpc.DeleteStep{Partitions: req.Partitions[:req.Finished], Prefix: req.Prefix, From: req.To, To: roundEnd, Issued: req.Issued}
-	if ex.deleteHalfShares(caller, routes, &rest) == nil && rest.Finished == req.Finished {
-		req.To = rest.To
+	// If a later slice fails, the result so far still holds, and a later step meets the error again.
+	share := 0
+	_ = ex.core.query(func(core *replica.Node) error {
+		share = core.ChangefeedShare() / 2
+		return nil
+	})
+	for n := 1; n < min(share/sliceKeys, maxSlices) && !bytes.Equal(req.To, roundEnd); n++ {
+		next := rpc.DeleteStep{Partitions: req.Partitions[:req.Finished], Prefix: req.Prefix, From: req.To, To: roundEnd, Issued: req.Issued}
+		err := ex.deleteSlice(caller, routes, &next)
+		req.Deleted += next.Deleted
+		if err != nil || next.Finished < req.Finished {
+			break
+		}
+		req.To = next.To
 	}
-	req.Deleted += rest.Deleted
 	return nil
 }
 
-// deleteHalfShares is like deleteStep, but takes only half of each partition's share, in one commit.
-func (ex *executor) deleteHalfShares(caller rpc.Caller, routes *router.Routes, req *rpc.DeleteStep) error {
+// deleteSlice is like deleteStep, but makes a single commit.
+func (ex *executor) deleteSlice(caller rpc.Caller, routes *router.Routes, req *rpc.DeleteStep) error {
 	if err := routes.CheckPartitions(req.Partitions...); err != nil {
 		return err
 	}
@@ -87,7 +95,7 @@ func (ex *executor) deleteHalfShares(caller rpc.Caller, routes *router.Routes, r
 		seen = append(seen, found.seen...)
 		ends = append(ends, len(deletes))
 		keyBytes += found.bytes
-		if len(deletes) >= stepKeys || keyBytes >= stepKeyBytes || time.Since(start) >= stepScanTime {
+		if len(deletes) >= sliceKeys || keyBytes >= sliceKeyBytes || time.Since(start) >= sliceScanTime {
 			break
 		}
 	}
@@ -116,7 +124,7 @@ func (ex *executor) deleteHalfShares(caller rpc.Caller, routes *router.Routes, r
 	return cmp.Or(writeErr, scanErr)
 }
 
-// findKeys returns deletes for the first keys of a partition in a range, up to half of its share of a round.
+// findKeys returns deletes for the first keys of a partition in a range.
 //
 // It must miss no key that a read could have returned, so it takes a listing's steps in the same order: the locks, then the
 // store, then the leases and pending writes. A locked or pending key gets a delete even if the store has no value. The
@@ -125,10 +133,8 @@ func (ex *executor) findKeys(routes *router.Routes, p partition.ID, keys keyRang
 	found := foundKeys{to: keys.to}
 	var applied partition.Seq
 	var locked [][]byte
-	var roundKeys int
 	err := cmp.Or(ex.checkServed(p), ex.core.query(func(core *replica.Node) (err error) {
 		applied = core.Applied(p)
-		roundKeys = min(max(core.ChangefeedShare()/2, minRoundKeys), maxRoundKeys)
 		locked, err = ex.lockedKeys(core, routes, p, keys)
 		return err
 	}))
@@ -148,7 +154,7 @@ func (ex *executor) findKeys(routes *router.Routes, p partition.ID, keys keyRang
 	if slot := ex.replicas.slot(p); slot != noSlot {
 		records := 0
 		err = ex.store.KeysBetween(slot, keys.from, keys.to, func(key []byte, rec partition.Record) bool {
-			if records == roundKeys/2 || found.bytes >= stepKeyBytes {
+			if records == sliceKeys || found.bytes >= sliceKeyBytes {
 				found.to = bytes.Clone(key)
 				return false
 			}
