@@ -86,6 +86,7 @@ func (q *Quorum) watch(ctx context.Context, recovered func()) {
 	}()
 
 	detector := health.NewQuorumDetector(time.Now())
+	uncalled := 0 // in the previous roll call
 	for {
 		if q.hasLeader() {
 			q.set(nil)
@@ -97,6 +98,10 @@ func (q *Quorum) watch(ctx context.Context, recovered func()) {
 			recovered()
 			return
 		} else {
+			if len(call.uncalled) < uncalled { // this node has moved, and its election can only begin now
+				detector = health.NewQuorumDetector(time.Now())
+			}
+			uncalled = len(call.uncalled)
 			q.evaluate(detector, call)
 		}
 
