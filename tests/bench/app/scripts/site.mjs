@@ -23,7 +23,8 @@ async function openStore({ Store, Addresses, Pool, Tuned }) {
 	}
 
 	if (Store === "Redis") {
-		const { RedisStore } = requirePackage("connect-redis")
+		// This package offers nothing to require, and import would look for it above this file.
+		const { RedisStore } = await import(`${clientDir}/../../node_modules/connect-redis/dist/connect-redis.js`)
 		const client = await requirePackage("redis").createClient({ url: `redis://${Addresses[0]}` }).connect()
 		return new RedisStore({ client })
 	}
