@@ -23,7 +23,7 @@ async function openStore({ Store, Addresses, Pool, Tuned }) {
 	}
 
 	if (Store === "Redis") {
-		// This package offers nothing to require, and import would look for it above this file.
+		// connect-redis can only be imported, not required. Importing it by name would miss the packages in bin.
 		const { RedisStore } = await import(`${clientDir}/../../node_modules/connect-redis/dist/connect-redis.js`)
 		const client = await requirePackage("redis").createClient({ url: `redis://${Addresses[0]}` }).connect()
 		return new RedisStore({ client })
