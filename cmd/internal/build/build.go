@@ -13,7 +13,7 @@ import (
 
 // Release is the version number of this source. After you have raised it, "go test ./cmd/internal/build -update"
 // copies it into the files that pip, npm and Helm read.
-const Release = "0.32.0"
+const Release = "0.33.0"
 
 const modulePath = "pipelinedht"
 

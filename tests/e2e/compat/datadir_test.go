@@ -24,7 +24,7 @@ var storedReleases = []string{
 	"e3f02f1", "5222bae", "43ef908", "329308d", "8aea768", "9655c15", "1b4f7b5d", "9732c61d", "fc1c857d", "e494e57c", "011edbca",
 	"38d71203", "3ba6807a", "db37bdfb", "dad45d25", "d8b761a6", "d9479419", "a03e5b16", "72743383", "45bd7437", "55cedf5e",
 	"c8761a1d", "a0730b25", "0c4f6cda", "0aa86f23", "11b793a9", "15a3881d", "a807dbfd", "caf8624a", "68d98ce2", "502b3f4c",
-	"92703a8c", "e9a64aa4", "b82a9ff0", "ae1ee750", "ecc01c2a", "ab9f824b",
+	"92703a8c", "e9a64aa4", "b82a9ff0", "ae1ee750", "ecc01c2a", "ab9f824b", "22cf7345",
 }
 
 // firstWithZones is the first of them whose stored cluster has zones.
