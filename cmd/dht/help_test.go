@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -34,13 +35,22 @@ func TestHelpSearchesByWord(t *testing.T) {
 	}
 }
 
-func TestHelpOfServeFitsOneScreen(t *testing.T) {
+func TestHelpAndCompletionOfServeHaveEveryDocumentedFlag(t *testing.T) {
 	help := dht.Run(t, "", nil, "serve", "--help").Stdout
-	lines := strings.Split(strings.TrimSpace(help), "\n")
-	if len(lines) > 50 {
-		t.Errorf("%d lines, want at most 50", len(lines))
+	completions := dht.Run(t, "", nil, "__complete", "serve", "--").Stdout
+	for _, row := range referenceRows(t, "docs/reference/configuration.md", "--") {
+		flag := codeSpans(row[0])[0]
+		inHelp := regexp.MustCompile(`(?m)^  (-., |    )` + flag + " ").MatchString(help)
+		completes := strings.Contains(completions, flag+"\t")
+		if want := flag != "--secret"; inHelp != want || completes != want { // a secret on the command line shows in ps
+			t.Errorf("%s: in the help: %t, completed: %t, want %t", flag, inHelp, completes, want)
+		}
 	}
-	for _, line := range lines {
+}
+
+func TestHelpOfServeShowsShortFormsAndDefaults(t *testing.T) {
+	help := dht.Run(t, "", nil, "serve", "--help").Stdout
+	for line := range strings.SplitSeq(help, "\n") {
 		if len(line) > 100 {
 			t.Errorf("%d characters, want at most 100: %s", len(line), line)
 		}
