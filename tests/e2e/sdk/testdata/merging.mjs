@@ -1,4 +1,4 @@
-// The entry pipelinedht/node, but each table has the option merge, and merges from its first call on. A program that ends
+// The entry pipelinedht/node, but each table merges from its first call on. A program that ends
 // without a merged call fails. See languages_test.go.
 
 import { MergedReply } from "../../../../httpapi/client/javascript/frames.js"
@@ -6,12 +6,12 @@ import { Table as NodeTable } from "../../../../httpapi/client/javascript/node.j
 
 export * from "../../../../httpapi/client/javascript/node.js"
 
-const transport = Symbol.for("pipelinedht.mergingTransport")
+const transport = Symbol.for("pipelinedht.transport")
 const warmUps = new Map() // by node
 
 /** Makes the calls after which a node gets a shared connection. Their outcome does not matter. */
 async function warmUp(node) {
-	const table = new NodeTable(node, { merge: true, timeout: 1 })
+	const table = new NodeTable(node, { timeout: 1 })
 	for (let i = 0; i < 20; i++) {
 		const status = await table.get("warm-up").then(() => 200, error => error.status)
 		if (!status || status >= 500) return
@@ -21,19 +21,18 @@ async function warmUp(node) {
 export class Table extends NodeTable {
 	static merged = 0
 
-	constructor(nodes, options) {
-		super(nodes, { ...options, merge: true })
-	}
+	static [transport](merge) {
+		const send = NodeTable[transport](merge)
+		return async (node, message, control) => {
+			if (message.mayMerge) {
+				if (!warmUps.has(node)) warmUps.set(node, warmUp(node))
+				await warmUps.get(node)
+			}
 
-	static async [transport](node, message, control) {
-		if (message.mayMerge) {
-			if (!warmUps.has(node)) warmUps.set(node, warmUp(node))
-			await warmUps.get(node)
+			const reply = await send(node, message, control)
+			if (reply instanceof MergedReply) Table.merged++
+			return reply
 		}
-
-		const reply = await NodeTable[transport](node, message, control)
-		if (reply instanceof MergedReply) Table.merged++
-		return reply
 	}
 }
 
