@@ -13,9 +13,12 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-const backupPage = "docs/operations/backup.md"
+const (
+	backupPage       = "docs/operations/backup.md"
+	repositoriesPage = "docs/operations/repositories.md"
+)
 
-// TestManualBackupProceduresWork runs the commands of the backup page. It destroys the cluster before the steps that
+// TestManualBackupProceduresWork runs the commands of the two pages on backups. It destroys the cluster before the steps that
 // restore a lost cluster.
 func TestManualBackupProceduresWork(t *testing.T) {
 	t.Parallel()
@@ -51,13 +54,16 @@ func TestManualBackupProceduresWork(t *testing.T) {
 	follow("Restore after losing the cluster")
 	s.run("dht export | diff lost -")
 	follow("Rehearse a restore")
+
+	page, err = os.ReadFile(filepath.Join(moduleRoot, repositoriesPage))
+	must(t, err)
 	follow("Single files")
 }
 
 // The manual's command for a backup over ssh must replace the previous file only if the new backup is complete.
 func TestManualPipedBackupKeepsPreviousFileOnFailure(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(filepath.Join(moduleRoot, backupPage))
+	page, err := os.ReadFile(filepath.Join(moduleRoot, repositoriesPage))
 	must(t, err)
 	block := regexp.MustCompile("```sh\n([^`]* ssh [^`]*)```").FindSubmatch(page)
 	if block == nil {

@@ -25,7 +25,7 @@ func runnable(b harness.CodeBlock) bool {
 func TestManualExamplesRun(t *testing.T) {
 	t.Parallel()
 	for _, name := range harness.MarkdownFiles(t) {
-		if name == backupPage || name == "docs/guides/sessions.md" { // they have tests of their own
+		if name == backupPage || name == repositoriesPage || name == "docs/guides/sessions.md" { // they have tests of their own
 			continue
 		}
 		blocks := slices.DeleteFunc(harness.ReadPage(t, name).Blocks, func(b harness.CodeBlock) bool { return !runnable(b) })
