@@ -30,9 +30,10 @@ func (c *Config) checkFiles() error {
 		switch {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%s: %w", file.flag, excerpt.HideSecretPath(err)))
-		case file.revokes && info.Mode().IsRegular() && isMountPoint(file.path):
+		case file.revokes && !c.StaticCredentials && info.Mode().IsRegular() && isMountPoint(file.path):
 			errs = append(errs, fmt.Errorf("%s: %s is mounted by itself, so this node would not see the file being replaced, "+
-				"and would keep accepting what you revoke: mount its directory instead", file.flag, file.path))
+				"and would keep accepting what you revoke: mount its directory instead; "+
+				"for a secret of Docker Swarm or Podman, which changes only with a restart, give --static-credentials", file.flag, file.path))
 		}
 	}
 	return errors.Join(errs...)
