@@ -49,6 +49,9 @@ func TestDeletePrefixRejectsRequestsThatCouldDeleteOtherKeysThanMeant(t *testing
 		"prefix=a&" + cursor:                  "is not from a delete of this prefix",
 		"all&" + cursor:                       "is not from a delete of this prefix",
 		"prefix=a/&" + cursor[:len(cursor)-2]: "is not from a delete of this prefix",
+		"prefix=a/&&" + cursor:                "stray '&'",
+		cursor + "&prefix=a/&":                "stray '&'",
+		"prefix=a/;&" + cursor:                "cannot be parsed",
 		"prefix=a/&cursor=null":               "is not from a delete of this prefix",
 	} {
 		f.do(t, "DELETE", "/db?"+query, "").expectLine(t, 400, says)
