@@ -98,7 +98,8 @@ func TestExamplesPrintUsage(t *testing.T) {
 	harness.Need(t, "curl", "python3")
 	for _, line := range []string{
 		"leader.py", "heartbeat.py", "heartbeat.py announce web",
-		"cache.py", "cache.py key", "jobs.py", "jobs.py add", "jobs.py wrk", "cron-lock.sh", "cron-lock.sh name",
+		"stampede.py", "stampede.py key", "jobs.py", "jobs.py add", "jobs.py wrk", "outbox.py",
+		"cron-lock.sh", "cron-lock.sh name",
 	} {
 		words := strings.Fields(line)
 		cmd := exec.Command("../../../docs/examples/"+words[0], words[1:]...)
@@ -141,7 +142,9 @@ func TestExamplesSurviveADeadNode(t *testing.T) {
 	expect(both, 0, "done", "cron-lock.sh", "backup", "echo", "done")
 	expect(dead, 1, "", "cron-lock.sh", "backup", "echo", "done")
 	expect("HOLD=30s", harness.ExitUsage, "", "cron-lock.sh", "backup", "echo", "done")
-	expect(both, 0, "rain", "cache.py", "weather", "echo", "rain")
+	expect(both, 0, "rain", "stampede.py", "weather", "echo", "rain")
+	expect(both, 0, "ship 4711", "outbox.py", "4711")
+	expect(both, 0, "1", "retry.py")
 }
 
 func TestExampleCronLockStopsJobWhenNodeHangs(t *testing.T) {
@@ -211,7 +214,7 @@ func TestExampleCacheIsFilledOnce(t *testing.T) {
 		calls := filepath.Join(harness.Dir(t, "example"), "calls")
 		var clients []*example
 		for range 3 {
-			clients = append(clients, startExample(t, c, "", "cache.py", "weather", "sh", "-c", "echo 1 >>"+calls+"; sleep 1; echo rain"))
+			clients = append(clients, startExample(t, c, "", "stampede.py", "weather", "sh", "-c", "echo 1 >>"+calls+"; sleep 1; echo rain"))
 		}
 		for _, client := range clients {
 			must(t, client.Wait())

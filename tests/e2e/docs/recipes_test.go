@@ -14,7 +14,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// recipeScript returns the command for a script in testdata, which can import the Python code of two guides.
+// recipeScript returns the command for a script in testdata, which can import the Python code of two guides, and the
+// programs of docs/examples.
 func recipeScript(t *testing.T, nodes []*harness.Node, script string) *exec.Cmd {
 	t.Helper()
 	harness.Need(t, "python3")
@@ -32,7 +33,8 @@ func recipeScript(t *testing.T, nodes []*harness.Node, script string) *exec.Cmd 
 	}
 
 	cmd := exec.CommandContext(t.Context(), "python3", "-B", filepath.Join("testdata", script))
-	cmd.Env = append(os.Environ(), "PYTHONPATH=../../../httpapi/client/python:"+dir)
+	cmd.Env = append(os.Environ(), "PYTHONPATH=../../../httpapi/client/python:../../../docs/examples:"+dir,
+		"DHT_ADDR="+nodes[0].Address()+","+nodes[1].Address())
 	return cmd
 }
 

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import dht
 import guide
+import outbox
 
 STOCK = 1_000_000
 stopped = threading.Event()
@@ -29,7 +30,7 @@ def shop(customer: str) -> None:
         with contextlib.suppress(dht.CheckFailed):
             guide.sign_up(f"{number}-{customer}", number)
         with contextlib.suppress(dht.CheckFailed):
-            guide.order(number, "coffee")
+            outbox.order(number, "coffee")
             numbers.append(number)
         print(".", flush=True)
 
@@ -39,7 +40,7 @@ def tail() -> None:
 
 
 def work() -> None:
-    guide.work(lambda _, text: done.add(text.removeprefix("ship ")))
+    outbox.work(lambda _, text: done.add(text.removeprefix("ship ")))
 
 
 def repeat(step: Callable[[], None]) -> None:

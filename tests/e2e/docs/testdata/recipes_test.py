@@ -12,13 +12,14 @@ from unittest import mock
 
 import dht
 import guide
+import outbox
 
-table = guide.table
+table = outbox.table
 
 
 @contextlib.contextmanager
 def later(seconds: float) -> Iterator[None]:
-    with mock.patch.object(guide, "time", mock.Mock(time=lambda: time.time() + seconds)):
+    with mock.patch.object(outbox, "time", mock.Mock(time=lambda: time.time() + seconds)):
         yield
 
 
@@ -45,22 +46,24 @@ class Queue(unittest.TestCase):
 
     def claim_and_die(self) -> None:
         with self.assertRaises(SystemExit):
-            guide.work(lambda job, text: sys.exit())
+            outbox.work(lambda job, text: sys.exit())
 
     def test_refused_order_names_its_cause_and_ships_nothing(self) -> None:
+        table.put("orders/4711", "tea")
+        table.put("inventory/tea", "0")
         for number, cause in ("4711", "orders/4711"), ("new", "inventory/tea"):
             with self.assertRaises(dht.CheckFailed) as refusal:
-                guide.order(number, "tea")
+                outbox.order(number, "tea")
             self.assertEqual(refusal.exception.key, cause)
         self.assertEqual(self.keys(), [])
 
     def test_job_of_dead_worker_falls_due_when_its_claim_ends(self) -> None:
-        table.atomic(guide.enqueue("orphan"))
+        table.atomic(outbox.enqueue("orphan"))
         self.claim_and_die()
-        self.assertFalse(guide.work(self.finish))
+        self.assertFalse(outbox.work(self.finish))
 
         with later(61):
-            guide.work(self.finish)
+            outbox.work(self.finish)
         self.assertEqual(self.done, ["orphan"])
 
     def test_job_that_outlasts_its_claim_ends(self) -> None:
@@ -69,23 +72,23 @@ class Queue(unittest.TestCase):
                 self.claim_and_die()
             self.finish(job, text)
 
-        table.atomic(guide.enqueue("slow"))
-        guide.work(outlast)
+        table.atomic(outbox.enqueue("slow"))
+        outbox.work(outlast)
         with later(122):
-            guide.work(self.finish)
+            outbox.work(self.finish)
 
         self.assertEqual(self.done, ["slow"])
         self.assertEqual(self.keys(), [])
 
     def test_failed_job_holds_up_no_other_and_is_retried(self) -> None:
-        table.atomic(guide.enqueue("a") + guide.enqueue("b"))
+        table.atomic(outbox.enqueue("a") + outbox.enqueue("b"))
         send = mock.Mock(side_effect=[OSError("refused"), None, None])
         with self.assertLogs(level="ERROR"):
-            guide.work(send)
+            outbox.work(send)
         self.assertEqual(send.call_count, 2)
 
         with later(61):
-            guide.work(send)
+            outbox.work(send)
         self.assertEqual(send.call_args_list[2], send.call_args_list[0])
         self.assertEqual(self.keys(), [])
 
@@ -102,11 +105,11 @@ class Queue(unittest.TestCase):
             self.finish(job, text)
 
         def drain(worker: int) -> None:
-            while guide.work(run):
+            while outbox.work(run):
                 pass
 
         texts = [str(number) for number in range(jobs)]
-        table.batch(operation for text in texts for operation in guide.enqueue(text))
+        table.batch(operation for text in texts for operation in outbox.enqueue(text))
 
         begun = time.monotonic()
         with mock.patch.object(table, "atomic", wraps=table.atomic) as claim:
@@ -129,6 +132,12 @@ class RateLimit(unittest.TestCase):
         table.put("limit/bert", "2", ttl=2.45)  # It is rounded down.
         time.sleep(int(self.responses()[-1].removeprefix("429, Retry-After:")))
         self.assertIn("requests left", self.responses()[0])
+
+    def test_first_add_beyond_the_bound_gets_a_whole_window(self) -> None:
+        increment = dht.Table.increment
+        table.delete("limit/bert")
+        with mock.patch.object(dht.Table, "increment", lambda t, key, **more: increment(t, key, 3, **more)):
+            self.assertEqual(self.responses(), ["429, Retry-After: 60"] * 3)
 
 
 unittest.main()

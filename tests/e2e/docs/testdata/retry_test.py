@@ -1,4 +1,4 @@
-"""Tests the retry wrapper of docs/reference/clients.md, which is in the module "wrapper".
+"""Tests the retry wrapper in docs/examples/retry.py.
 
 The arguments are a node's address and its process ID.
 """
@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from unittest import mock
 
 import dht
-import wrapper
+import retry as wrapper
 
 ADDRESS, PID = sys.argv[1], int(sys.argv[2])
 table = wrapper.table

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A cache that one client fills while the others wait, so that a slow question is asked once.
 
-    cache.py KEY COMMAND...    prints what the command prints, or what it has printed in the last minute
+    stampede.py KEY COMMAND...    prints what the command prints, or what it has printed in the last minute
 
 Get the client from any node: curl -O localhost:9876/client/dht.py. DHT_ADDR has the nodes, and DHT_TOKEN a
 token with the rights to read and write cache/ and filling/.
