@@ -82,9 +82,6 @@ func shellFor(t *testing.T, name string) *readerShell {
 		return s
 	}
 	port := harness.Start(t, "peer1").Port
-	if name == "docs/reference/clients.md" { // starts a node for an application's tests
-		return newReaderShell(t, [3]int{port, port, consecutivePorts(t)[0]})
-	}
 	return newReaderShell(t, [3]int{port, port, port})
 }
 
