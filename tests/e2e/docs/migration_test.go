@@ -76,6 +76,7 @@ func TestMigrationFromDynamoDBKeepsEveryLiveRow(t *testing.T) {
 {"id":"expiring","ttl":%d}
 `, time.Now().Unix()-3600, time.Now().Unix()+3600)
 	must(t, os.WriteFile(filepath.Join(dir, "rows.ndjson"), []byte(rows+longRow), 0o600))
+	must(t, os.Symlink(harness.Path(t, "docs"), filepath.Join(dir, "docs"))) // as in a clone
 
 	runShellAgainst(t, n, "cd '"+dir+"'; "+migrationRecipe(t, " rows.ndjson "))
 	harness.ExpectOutput(t, n, "12345678901234567891\nexpiring\nnegative\ntext\nzero\n", "keys")
