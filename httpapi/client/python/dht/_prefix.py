@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import inspect
 import json
 from collections.abc import Callable
 from http import HTTPStatus
 from typing import Optional
 from urllib.parse import quote
 
-from ._arguments import _key, _query
+from ._arguments import _callback, _key, _query
 from ._errors import TableError, Unknown
 from ._nodes import _Nodes
 from ._request import _FROM_PROXY, _MAY_HAVE_TAKEN_EFFECT, _Request
@@ -23,8 +22,7 @@ async def _delete_prefix(nodes: _Nodes, prefix: str, progress: Optional[Callable
     if not _key(prefix):
         raise ValueError("the prefix is empty, and would match every key: "
                          "to delete them all, run dht del --all")
-    if progress is not None and (not callable(progress) or inspect.iscoroutinefunction(progress)):
-        raise TypeError("progress must be an ordinary function, because delete_prefix does not await it")
+    _callback("progress", progress)
 
     try:
         _, cursor = await _delete_step(nodes, prefix, "")
