@@ -5,15 +5,24 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 )
 
 // minSecretBytes is the length of the shortest cluster secret. Tokens and private keys are longer.
 const minSecretBytes = 16
 
-// UnlessSecret returns text, or a placeholder if text is long enough to be a secret. It is for invalid input in a place
-// where users paste a secret by mistake.
+// ordinaryPath matches a path without capitals, or one that ends as files with credentials do. A slash alone proves
+// nothing, because base64 has slashes, and neither does a dot, which may separate the words of a passphrase.
+var ordinaryPath = regexp.MustCompile(`^([a-z0-9._~-]*/)+[a-z0-9._-]*$|^\S*(\.(crt|key|pem|txt)|tokens?|[/\\]secret)$`)
+
+func mayBeSecret(text string) bool {
+	return len(text) >= minSecretBytes && !ordinaryPath.MatchString(text)
+}
+
+// UnlessSecret returns text, or a placeholder if text may be a secret. It is for invalid input in a place where users
+// paste a secret by mistake.
 func UnlessSecret(text string) string {
-	if len(text) < minSecretBytes {
+	if !mayBeSecret(text) {
 		return text
 	}
 	return "[hidden, because it may be a secret]"
@@ -23,7 +32,7 @@ func UnlessSecret(text string) string {
 // itself, as in DHT_TOKEN_FILE=$TOKEN. A path below an existing directory is no secret.
 func HideSecretPath(err error) error {
 	failed, ok := errors.AsType[*fs.PathError](err)
-	if !ok || len(failed.Path) < minSecretBytes {
+	if !ok || !mayBeSecret(failed.Path) {
 		return err
 	}
 
