@@ -3,6 +3,7 @@ package auth
 import (
 	"fmt"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"pipelinedht/partition/excerpt"
@@ -11,6 +12,10 @@ import (
 
 // permissionNames are the names in the tokens file.
 var permissionNames = map[kv.Permission]string{kv.ReadKeys: "read:", kv.WriteKeys: "write:", kv.Membership: "membership", kv.Metrics: "metrics"}
+
+// misspeltPermission matches text such as "raed:users/" or "membership,metrics", which an error may quote because it is no
+// secret.
+var misspeltPermission = regexp.MustCompile(`^(?i:read|write|member|metric)|^[A-Za-z_-]{3,12}[:=][\w/:.%-]*$`)
 
 // describe returns a permission for an error message, in the syntax of the tokens file.
 func describe(p kv.Permission, prefix string) string {
@@ -45,6 +50,9 @@ func parsePermission(text string) (p kv.Permission, prefix string, err error) {
 		return p, prefix, err
 	}
 
+	if !misspeltPermission.MatchString(text) {
+		text = excerpt.UnlessSecret(text)
+	}
 	return kv.Nobody, "", fmt.Errorf("unknown permission %q: write read:PREFIX, write:PREFIX, membership or metrics; "+
-		"read: is for all keys", excerpt.UnlessSecret(text))
+		"read: is for all keys", excerpt.Of(text))
 }

@@ -33,7 +33,7 @@ func TestNewTokenGrantsExactlyWhatWasRequested(t *testing.T) {
 			t.Errorf("%s, written as %q: it may read %q", c.permission, line, c.other)
 		}
 	}
-	for _, name := range []string{"a#b", "#", "a b", "a\u00a0b", "", "a:b"} {
+	for _, name := range []string{"a#b", "#", "a b", "a\u00a0b", "", "a:b", ";a", "//a", "--a"} {
 		if _, line, err := auth.NewToken(name, nil); err == nil {
 			t.Errorf("the name %q is written as %q", name, line)
 		}
@@ -90,6 +90,35 @@ func TestTokensFileErrorsDoNotQuoteSecrets(t *testing.T) {
 	for _, text := range []string{secret, "web " + secret + " read:", secret + " read: write:", "web - " + secret, "web certificate read: " + secret} {
 		if _, err := auth.OpenAccess(auth.AccessConfig{Tokens: writeTokens(t, text)}); err == nil || strings.Contains(err.Error(), secret) {
 			t.Errorf("%q: got %v, want an error without the secret", text, err)
+		}
+	}
+}
+
+func TestCommentedOutTokenIsRevoked(t *testing.T) {
+	revoked, line, err := auth.NewToken("web", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	kept, otherLine, err := auth.NewToken("-a;b//c--d", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, marker := range []string{"#", ";", ";;", "//", "--", "; ", "// ", "-- ", "\t;", "\uFEFF//"} {
+		access := openAccess(t, writeTokens(t, otherLine+"\n"+marker+line+"\n"))
+		if err := access.Authorize(withToken(revoked), kv.ReadKeys, "k"); codeOf(err) != kv.Unauthenticated {
+			t.Errorf("after %q: got %v, want an unknown token", marker, err)
+		}
+		if err := access.Authorize(withToken(kept), kv.ReadKeys, "k"); err != nil {
+			t.Errorf("the other token, beside %q: %v", marker, err)
+		}
+	}
+}
+
+func TestErrorQuotesMisspeltPermission(t *testing.T) {
+	for _, permission := range []string{"raed:Users/profiles/", "read-write:shop/orders/", "membership,metrics", "Write=shop/orders/"} {
+		if _, _, err := auth.NewToken("web", []string{permission}); err == nil || !strings.Contains(err.Error(), permission) {
+			t.Errorf("got %v, want an error with %q", err, permission)
 		}
 	}
 }
