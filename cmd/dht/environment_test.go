@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -121,4 +122,20 @@ func TestCommandsReadTokenFile(t *testing.T) {
 			t.Errorf("dht %s: got %+v, want success", line, got)
 		}
 	}
+}
+
+func TestEmptyAddressVariableDoesNotSelectLocalNode(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	n.Run(t, "", "put", "k", "v").Expect(t, "put", cli.ExitOK, "")
+	_, port, _ := net.SplitHostPort(n.Address)
+	local := "DHT_PORT=" + port
+
+	for _, empty := range []string{"DHT_ADDR=", "DHT_ADDR= \r"} {
+		got := dht.Run(t, "", []string{empty, local}, "del", "--all", "--yes", "--timeout", "5s")
+		if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, "DHT_ADDR is empty") {
+			t.Errorf("%q: got %+v, want a usage error that names the variable", empty, got)
+		}
+		dht.Run(t, "", []string{empty}, "get", "k", "--addr", n.Address).Expect(t, "get with --addr", cli.ExitOK, "v")
+	}
+	dht.Run(t, "", []string{local}, "get", "k").Expect(t, "get without DHT_ADDR", cli.ExitOK, "v")
 }

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
 	"pipelinedht/cmd/dht/cli"
 	"pipelinedht/cmd/dht/clitest"
 	"pipelinedht/cmd/dht/keys"
@@ -119,4 +122,60 @@ func TestFlagThatDropsValueCausesOneWarning(t *testing.T) {
 			t.Errorf("dht %s: got %q, want a warning only for the flag %q, and no secret", c.line, got.Stderr, c.flag)
 		}
 	}
+}
+
+// The shell drops an empty, unquoted variable, so the next flag is in the place of the value.
+func TestFlagDoesNotTakeNextFlagAsValue(t *testing.T) {
+	n := dht.At(harness.DeadAddress(t))
+	for line, want := range map[string]string{
+		"serve --weight 0 --zone --tokens=HIDDEN":         "--zone needs a value, but --tokens follows",
+		"serve --weight 0 -n --secret HIDDEN":             "-n needs a value, but --secret follows",
+		"import - --key-prefix --dry-run":                 "--key-prefix needs a value, but --dry-run follows",
+		"put --idempotency-key --if-absent k v":           "--idempotency-key needs a value, but --if-absent follows",
+		"get k --timeout 1s --separator -r":               "--separator needs a value, but -r follows",
+		"del --timeout 1s --yes --prefix --help":          "--prefix needs a value, but --help follows",
+		"lock k --timeout 1s --value -- true":             "--value needs a value, but -- follows",
+		"raft recover --timeout 1s --data-dir --yes=true": "--data-dir needs a value, but --yes follows",
+	} {
+		got := n.Run(t, "", strings.Fields(line)...)
+		if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, want) || strings.Contains(got.Stderr, "HIDDEN") {
+			t.Errorf("dht %s: got %+v, want a usage error with %q", line, got, want)
+		}
+	}
+}
+
+func TestValueOfFlagMayBeginWithDashes(t *testing.T) {
+	n := dht.StartNode(t, nil, "--name", "peer1")
+	for _, key := range []string{"--Zm9v", "--limit", "-oZm9v", "a"} {
+		n.Run(t, "", "put", "--", key, "v").Expect(t, "put", cli.ExitOK, "")
+	}
+
+	for line, want := range map[string]string{
+		"get a a --separator ---":              "v---v",
+		"get a a --separator=--":               "v--v",
+		"get a a --separator -":                "v-v",
+		"keys --after --Zm9v --limit 1":        "--limit\n",
+		"keys --after -oZm9v":                  "a\n",
+		"keys --after=--limit":                 "-oZm9v\na\n",
+		"lock k -- echo --ttl --value --ttl 1": "--ttl --value --ttl 1\n",
+	} {
+		n.Run(t, "", strings.Fields(line)...).Expect(t, "dht "+line, cli.ExitOK, want)
+	}
+}
+
+func TestEveryFlagRefusesEmptyValue(t *testing.T) {
+	var check func(cmd *cobra.Command)
+	check = func(cmd *cobra.Command) {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			fresh, _, _ := (&cli.Program{Commands: dht}).Root().Find(strings.Fields(cmd.CommandPath())[1:])
+			accept := (&cli.Program{LookupEnv: clitest.FakeEnv(nil)}).RunE(func(*cobra.Command, []string) error { return nil })
+			if fresh.Flags().Set(f.Name, "") == nil && accept(fresh, nil) == nil {
+				t.Errorf("%s --%s '' is accepted", cmd.CommandPath(), f.Name)
+			}
+		})
+		for _, sub := range cmd.Commands() {
+			check(sub)
+		}
+	}
+	check((&cli.Program{Commands: dht}).Root())
 }

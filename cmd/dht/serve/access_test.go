@@ -117,3 +117,32 @@ func TestServeDoesNotPrintSecondSecretOfCommandLine(t *testing.T) {
 		t.Errorf("got %+v, want a usage error without the secret", got)
 	}
 }
+
+func TestServeRefusesEmptyCertificateVariableOnlyIfClientsWouldLoseTLS(t *testing.T) {
+	for args, want := range map[string]string{
+		"--host 0.0.0.0":            "DHT_TLS_CERT is empty",
+		"--host 0.0.0.0 --plain":    "must be given together", // the key ends a node that accepts the variable
+		"--host 0.0.0.0 --insecure": "must be given together",
+		"--host 127.0.0.1":          "must be given together",
+	} {
+		got := dht.Run(t, "", []string{"DHT_TLS_CERT="}, strings.Fields("serve --port 0 --in-memory --tls-key key "+args)...)
+		if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, want) {
+			t.Errorf("%s: got %+v, want a usage error with %q", args, got, want)
+		}
+	}
+}
+
+// A template for any deployment sets these, and Kubernetes leaves the zone empty before version 1.35.
+func TestServeAcceptsEmptyOptionalVariables(t *testing.T) {
+	empty := []string{"DHT_JOIN=", "DHT_BOOTSTRAP_EXPECT=", "DHT_ZONE=", "DHT_ADVERTISE=", "DHT_CLUSTER_LABEL=", "DHT_ADDR=", "DHT_DATA_DIR="}
+	dht.StartNode(t, empty, "--name", "peer1", "--data-dir", t.TempDir())
+}
+
+func TestServeRefusesPathOfSecretFileAsSecret(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "key")
+	harness.Must(t, os.WriteFile(file, []byte(harness.Secret), 0o600))
+	got := dht.Run(t, "", []string{"DHT_SECRET=" + file}, "serve", "--port", "0", "--tokens", os.DevNull) // no tokens end a node that accepts it
+	if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, "name its file with --secret-file") {
+		t.Errorf("got %+v, want a usage error that advises --secret-file", got)
+	}
+}

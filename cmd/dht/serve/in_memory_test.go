@@ -17,6 +17,8 @@ func TestServeRefusesUnclearDataLocation(t *testing.T) {
 		{"", "DHT_JOIN=" + contact, "has --join but no data directory"},
 		{"--join " + contact, "DHT_IN_MEMORY=false", "--in-memory"},
 		{"--host 0.0.0.0", "", "has --host 0.0.0.0 but no data directory"},
+		{"--tls-key key", "DHT_DATA_DIR=", "DHT_DATA_DIR is empty"}, // the key ends a node that accepts the variable
+		{"--tls-key key", "DHT_DATA_DIR= \r", "DHT_DATA_DIR is empty"},
 		{"--in-memory", "DHT_DATA_DIR=" + t.TempDir(), "contradict"},
 		{"--data-dir=~/data", "", "no shell has expanded it"},
 		{"", "DHT_DATA_DIR=$HOME/data", "no shell has expanded it"},
