@@ -3,6 +3,7 @@
 package auth_test
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -36,6 +37,24 @@ func TestOnlyTokensAndSecretMustNotBeMountedByThemselves(t *testing.T) {
 	}
 
 	spec.Prefix = withMounts(filepath.Dir(tokens.Path), ca.Dir, ca.File("node.crt"), ca.File("node.key"))
+	must(t, harness.StartSpec(t, spec).Put("k", "v"))
+}
+
+// Docker Swarm and Podman mount each secret by itself, and never change it in a running container.
+func TestStaticCredentialsMayBeMountedByThemselves(t *testing.T) {
+	t.Parallel()
+	harness.NeedPermission(t, "make mounts of its own", "unshare", "--mount", "true")
+	tokens, secret := harness.NewTokenFile(t), filepath.Join(t.TempDir(), "secret")
+	must(t, os.WriteFile(secret, []byte(harness.Secret), 0o600))
+	spec := harness.Spec{Name: "peer1", Token: tokens.ByName["admin"], Prefix: withMounts(tokens.Path, secret),
+		Args: []string{"--partitions", "4", "--tokens", tokens.Path, "--secret-file", secret}}
+
+	refused := harness.NewNode(t, spec)
+	refused.Launch(harness.FreePort(t))
+	refused.AwaitLog("Docker Swarm or Podman, which changes only with a restart, give --static-credentials")
+	must(t, refused.WaitExit(20*time.Second))
+
+	spec.Env = []string{"DHT_STATIC_CREDENTIALS=true"}
 	must(t, harness.StartSpec(t, spec).Put("k", "v"))
 }
 
