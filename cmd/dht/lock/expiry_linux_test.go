@@ -2,6 +2,7 @@ package lock
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -95,4 +96,32 @@ func TestWaitForCleanupEndsWhenLockIsLost(t *testing.T) {
 		s.received[syscall.SIGQUIT] = arrival{at: time.Now(), fromKeyboard: true}
 		exited <- nil
 	})
+}
+
+func TestLeftoverWorkerIsStoppedAfterKillDelayOnlyIfCommandHasFailed(t *testing.T) {
+	for status, wantStopped := range []int{0, 1} {
+		cmd := exec.Command("sh", "-c", fmt.Sprintf(`sleep 60 & until grep -q '(sleep) S' /proc/$!/stat; do :; done; exit %d`, status))
+		j, isRunning := startObserved(t, cmd)
+		exitErr := cmd.Wait()
+
+		synctest.Test(t, func(t *testing.T) {
+			s := newSupervisor(acquireUnrenewable(t))
+			s.job = j
+			exited, stopped := make(chan error, 1), make(chan int, 1)
+			exited <- exitErr
+			go func() {
+				n, _ := s.run(cmd, exited, nil) // it returns exitErr
+				stopped <- n
+			}()
+
+			time.Sleep(killDelay)
+			if !isRunning() {
+				t.Errorf("exit status %d: the worker was stopped without time to finish", status)
+			}
+			if got := <-stopped; got != wantStopped || isRunning() != (wantStopped == 0) {
+				t.Errorf("exit status %d: stopped %d processes, want %d; the worker is running: %t", status, got, wantStopped, isRunning())
+			}
+			time.Sleep(testTTL) // until the lock's goroutines have ended
+		})
+	}
 }

@@ -47,6 +47,7 @@ func init() {
 // processTree is a random job, as scripts in a directory. Process number n creates these files:
 //
 //	ready.n     when it has set up its handling of SIGTERM
+//	resumed.n   if it is a wrapper, when it runs again after the job's suspension and its own
 //	cleaned.n   if it handles SIGTERM, at the end of its cleanup
 //	step.n      if it does not, and has gone on to its next step
 type processTree struct {
@@ -55,6 +56,10 @@ type processTree struct {
 	dir      string
 	scripts  []string
 	handlers int
+
+	// hasWrappers replaces the shells with job control, which would go on if a wrapper below them suspended itself.
+	hasWrappers bool
+	wrappers    int
 }
 
 // add adds a process with descendants down to the given depth, and returns the command that runs it.
@@ -79,8 +84,16 @@ func (tree *processTree) add(depth int) string {
 		script = ready + child() + " | { read line" + step + "; }"
 	case 4: // the child loses its parent
 		script = "(" + child() + " &); " + ready + child() + step
-	case 5: // the child has its own process group, and the shell goes on if the child is suspended
-		shell, script = "bash", "set -m; "+ready+child()+step
+	case 5:
+		if !tree.hasWrappers { // the child has its own process group, and the shell goes on if the child is suspended
+			shell, script = "bash", "set -m; "+ready+child()+step
+			break
+		}
+		// Like su, runuser and script, this suspends itself after it was resumed, here also in its cleanup.
+		tree.handlers++
+		tree.wrappers++
+		script = child() + " & sleep 60 & trap 'kill -STOP $$; : >cleaned.$N; exit' TERM; " +
+			"trap 'trap - CONT; kill -STOP $$; : >resumed.$N' CONT; " + ready + "until wait; do :; done"
 	case 6, 7:
 		tree.handlers++
 		script = child() + " & sleep 60 & trap 'sleep 0.05 && : >cleaned.$N; exit' TERM; " + ready + "wait"
@@ -139,13 +152,23 @@ func TestStoppedJobStartsNoStepButCleansUpAndEnds(t *testing.T) {
 	harness.Must(t, err)
 	seed := soak.Seed(t)
 
-	for round := range soak.Size(uint64(10), 100) {
+	for round := range soak.Size(uint64(13), 133) {
 		t.Run(fmt.Sprint(round), func(t *testing.T) {
-			tree := &processTree{t: t, rng: harness.Rand(seed, round), dir: t.TempDir()}
+			tree := &processTree{t: t, rng: harness.Rand(seed, round), dir: t.TempDir(), hasWrappers: round%4 == 3}
 			cmd := exec.Command("sh", "-c", tree.add(3)+" & "+tree.add(3)+" & "+tree.add(1)+"; : >step.job")
 			cmd.Dir, cmd.Env = tree.dir, append(os.Environ(), "TEST_BINARY="+self)
 			j, isRunning := startObserved(t, cmd)
 			harness.Must(t, tree.await("ready", len(tree.scripts)))
+
+			if tree.hasWrappers { // Ctrl-Z and fg
+				j.scan()
+				j.freeze(t.Context())
+				j.thaw()
+				for j.scan(); !j.resumeSuspended(); j.scan() {
+					time.Sleep(time.Millisecond)
+				}
+				harness.Must(t, tree.await("resumed", tree.wrappers))
+			}
 
 			// The lock expires as soon as the last cleanup has finished.
 			expiring, expire := context.WithCancel(t.Context())

@@ -26,8 +26,8 @@ func listProcesses() (all []processEntry) {
 		if len(fields) > startField {
 			parent, _ := strconv.Atoi(fields[parentField])
 			started, _ := strconv.Atoi(fields[startField])
-			// The state is the main thread's, which may have exited alone.
-			all = append(all, processEntry{id, parent, started, fields[stateField] == "Z" && fields[threadsField] == "1"})
+			state := fields[stateField][0] // of the main thread, which may have exited alone
+			all = append(all, processEntry{id, parent, started, state, state == 'Z' && fields[threadsField] == "1"})
 		}
 	}
 	return all

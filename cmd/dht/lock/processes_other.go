@@ -17,7 +17,10 @@ func listProcesses() (all []processEntry) {
 		var p processEntry
 		var state string
 		if _, err := fmt.Sscan(line, &p.id, &p.parent, &state); err == nil {
-			p.isZombie = state[0] == 'Z'
+			p.state, p.isZombie = state[0], state[0] == 'Z'
+			if p.state == 'I' { // asleep for more than 20 seconds
+				p.state = asleep
+			}
 			all = append(all, p)
 		}
 	}
