@@ -40,3 +40,17 @@ func TestExportImportRoundTrip(t *testing.T) {
 		t.Errorf("bad lines: got %+v", bad)
 	}
 }
+
+func TestExportAndBackupRefuseEmptyOperand(t *testing.T) {
+	t.Chdir(t.TempDir())
+	n := dht.StartNode(t, nil)
+	n.Run(t, "", "put", "tenant/7", "secret").Expect(t, "put", cli.ExitOK, "")
+	backup := n.Run(t, "", "backup", "-").Stdout
+
+	n.Run(t, "", "export", "").Expect(t, "export", cli.ExitUsage, exportFailedLine+"\n")
+	n.Run(t, backup, "export", "--from", "-", "").Expect(t, "export --from", cli.ExitUsage, exportFailedLine+"\n")
+	n.Run(t, "", "backup", "").Expect(t, "backup", cli.ExitUsage, "")
+
+	n.Run(t, "", "keys", "").Expect(t, "keys", cli.ExitOK, "tenant/7\n")
+	n.Run(t, "", "get", "-r", "").Expect(t, "get -r", cli.ExitOK, "tenant/7\tsecret\n")
+}
