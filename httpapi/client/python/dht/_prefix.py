@@ -23,7 +23,11 @@ async def _delete_prefix(nodes: _Nodes, prefix: str, progress: Optional[Callable
         raise ValueError("the prefix is empty, and would match every key: "
                          "to delete them all, run dht del --all")
     _callback("progress", progress)
+    with nodes.call("delete_prefix", prefix=prefix) as for_call:
+        return await _delete_in_steps(for_call, prefix, progress)
 
+
+async def _delete_in_steps(nodes: _Nodes, prefix: str, progress: Optional[Callable[[int], object]]) -> int:
     try:
         _, cursor = await _delete_step(nodes, prefix, "")
     except TableError as error:
