@@ -4,6 +4,7 @@ import { escapeKey } from "./arguments.js"
 import { TableError, Unknown } from "./errors.js"
 import { mayHaveTakenEffect } from "./request.js"
 
+/** @import { HookHeaders } from "./hook.js" */
 /** @import { Nodes } from "./nodes.js" */
 
 // A node works for a second on each request that deletes, and an attempt gets a quarter of the timeout.
@@ -13,15 +14,15 @@ const minStepTimeout = 8 // seconds
  * Runs one call of Table.deletePrefix.
  * @param {Nodes} nodes
  * @param {string} prefix
- * @param {{progress?: Function, signal?: AbortSignal}} options
+ * @param {{progress?: Function, signal?: AbortSignal, hookHeaders?: HookHeaders}} options
  */
-async function deleteByPrefix(nodes, prefix, { progress, signal }) {
-	let { cursor } = await deleteStep(nodes, prefix, "", signal).catch(error => { throw asNotBegun(error) })
+async function deleteByPrefix(nodes, prefix, { progress, ...options }) {
+	let { cursor } = await deleteStep(nodes, prefix, "", options).catch(error => { throw asNotBegun(error) })
 
 	const inOneCluster = nodes.forLock() // In another cluster, the cursor would skip keys.
 	let total = 0
 	while (cursor) {
-		const step = await deleteStep(inOneCluster, prefix, cursor, signal).catch(error => { throw asPartlyDeleted(error) })
+		const step = await deleteStep(inOneCluster, prefix, cursor, options).catch(error => { throw asPartlyDeleted(error) })
 		cursor = step.cursor
 		total += step.deleted
 		if (step.deleted > 0) progress?.(total)
@@ -33,13 +34,13 @@ async function deleteByPrefix(nodes, prefix, { progress, signal }) {
  * @param {Nodes} nodes
  * @param {string} prefix
  * @param {string} cursor empty for the first request, which deletes nothing
- * @param {AbortSignal} [signal]
+ * @param {{signal?: AbortSignal, hookHeaders?: HookHeaders}} options
  * @returns {Promise<{deleted: number, cursor?: string}>}
  */
-async function deleteStep(nodes, prefix, cursor, signal) {
+async function deleteStep(nodes, prefix, cursor, options) {
 	const path = `/db?prefix=${escapeKey(prefix)}&cursor=${encodeURIComponent(cursor)}`
 	const timeout = cursor ? Math.max(nodes.timeout, minStepTimeout) : nodes.timeout
-	const { json: step, node } = await nodes.send({ method: "DELETE", path, isPrefixDelete: true, timeout, signal })
+	const { json: step, node } = await nodes.send({ method: "DELETE", path, isPrefixDelete: true, timeout, ...options })
 	// Other JSON must not pass for the last response.
 	if (Number.isInteger(step?.deleted) && (cursor || step.cursor)) return step
 	throw new TableError(`DELETE /db at ${node}: the response is from a proxy, not from a node`)

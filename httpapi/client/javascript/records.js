@@ -111,6 +111,17 @@ export class Record {
  * @property {number} token the holder's fencing token
  */
 
+/**
+ * What the subscribers of the TracingChannel "pipelinedht:call" get. It is the same object in all events of one call.
+ * @typedef {object} Call
+ * @property {"get" | "put" | "delete" | "add" | "renew" | "wait" | "list" | "count" | "delete_prefix" | "batch" | "atomic" | "watch"} operation
+ * @property {string} [key]
+ * @property {string} [prefix]
+ * @property {{[name: string]: string}} headers In the event start, add those to send, such as traceparent.
+ * @property {"ok" | "condition_failed" | "not_done" | "unknown"} [outcome] from the event asyncStart on
+ * @property {string} [code] of the error, if it has one
+ */
+
 /** @typedef {Record | number | bigint | boolean | null | TableError} Result */
 
 /**
