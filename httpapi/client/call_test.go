@@ -56,7 +56,7 @@ func TestWaitPreferenceIsCappedAtOneHour(t *testing.T) {
 	var got recordedRequest
 	c := fakeNodeClient(t, recordRequest(&got, func(http.Header, io.Writer) {}))
 	condition := client.Condition{IfAbsent: true, Wait: math.MaxInt64}
-	if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{Condition: condition}); err != nil || got.header.Get("Prefer") != "wait=3600" {
+	if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{Condition: condition}); err != nil || got.header.Get("Prefer") != "wait=3600, handling=lenient" {
 		t.Errorf("got %v, and sent Prefer: %q", err, got.header.Get("Prefer"))
 	}
 }
@@ -73,5 +73,20 @@ func TestLargeBodyUsesExpectContinue(t *testing.T) {
 	expectKind(t, "put", err, client.ErrNotDone)
 	if sent != 0 {
 		t.Errorf("%d bytes were sent to a node that refused them", sent)
+	}
+}
+
+func TestRequestHasOnePreferLine(t *testing.T) {
+	var got recordedRequest
+	c := fakeNodeClient(t, recordRequest(&got, func(http.Header, io.Writer) {}))
+	for want, call := range map[string]func(){
+		"handling=lenient":          func() { c.Get(t.Context(), "k") },
+		"wait=50, handling=lenient": func() { c.Wait(t.Context(), "k", 7) },
+		"length=last-line":          func() { firstError(c.List(t.Context(), client.Listing{})) },
+	} {
+		call()
+		if lines := got.header.Values("Prefer"); len(lines) != 1 || lines[0] != want {
+			t.Errorf("got the lines %q, want only %q", lines, want)
+		}
 	}
 }

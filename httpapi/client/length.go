@@ -21,7 +21,7 @@ var errCutOff = fmt.Errorf("%w: the body does not have the length that the node 
 // wholeBody checks body against the length that the node has stated, if any, and returns it without a listing's last line.
 // That line is recognized even if a proxy has removed the header that announces it, because it would pass for a key.
 func (c *call) wholeBody(body []byte, h http.Header) ([]byte, error) {
-	if c.header.Get("Prefer") == lastLinePreference {
+	if c.isListing {
 		if start := bytes.LastIndexByte(body, '{'); start >= 0 && isLastLine(body[start:], int64(start)) {
 			return body[:start], nil
 		}

@@ -11,7 +11,7 @@ func TestWaitPollsUntilVersionChanges(t *testing.T) {
 		requests := 0
 		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 			requests++
-			if r.Header.Get("Prefer") != "wait=50" || r.Header.Get("If-None-Match") != `"7"` {
+			if r.Header.Get("Prefer") != "wait=50, handling=lenient" || r.Header.Get("If-None-Match") != `"7"` {
 				t.Errorf("unexpected header %v", r.Header)
 			}
 			if requests == 1 {
