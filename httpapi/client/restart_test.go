@@ -58,7 +58,7 @@ func TestCallDoesNotWaitForAddressThatMayBeWrongOrWasPicked(t *testing.T) {
 }
 
 func TestCallDoesNotWaitForOnlyAddressIfRestartWouldNotHelp(t *testing.T) {
-	for code, subcode := range map[string]string{errcode.NoSpace: "", errcode.Unavailable: errcode.ReplicaCorrupt} {
+	for code, subcode := range map[string]string{errcode.NoSpace: "", errcode.NodesMissing: "", errcode.Unavailable: errcode.ReplicaCorrupt} {
 		withMachines(t, func(t *testing.T, m *machines) {
 			c := m.network.Client(m.a.address)
 			m.read(c, 1)
@@ -71,6 +71,20 @@ func TestCallDoesNotWaitForOnlyAddressIfRestartWouldNotHelp(t *testing.T) {
 			m.a.expect(t, "/db", 1)
 		})
 	}
+}
+
+func TestCallDoesNotWaitForOnlyAddressThatHasRetired(t *testing.T) {
+	withMachines(t, func(t *testing.T, m *machines) {
+		c := m.network.Client(m.a.address)
+		m.read(c, 1)
+
+		m.a.set(behavior{keys: func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set(errcode.SubcodeHeader, errcode.Retired)
+			unavailable(errcode.LeftCluster)(w, r)
+		}})
+		expectKind(t, "get", callGet(t.Context(), c), client.ErrNotDone)
+		m.a.expect(t, "/db", 4) // on new connections, in case the address is a load balancer
+	})
 }
 
 func TestPutDoesNotWaitForSpaceAtOnlyAddress(t *testing.T) {
