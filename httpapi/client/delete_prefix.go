@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"time"
 
 	"pipelinedht/httpapi/errcode"
 )
@@ -14,17 +15,23 @@ import (
 var (
 	errEmptyPrefix    = errors.New("the prefix is empty, and would match every key: to delete them all, run dht del --all")
 	errNoPrefixDelete = errors.New("a delete by prefix needs release 0.32.0 or later on every node, and any proxy must pass on DELETE /db")
+	errDeleteStalled  = errors.New("the delete has made no progress for a minute: check dht status")
 )
 
-// DeletePrefix deletes all keys that start with prefix, and returns their number. The prefix must not be empty, and the
-// Client needs permission to read and write it. If progress is not nil, it receives the number so far, about once a second.
+// DeletePrefix deletes all keys that start with prefix. The prefix must not be empty, and the Client needs permission to
+// read and write it.
+//
+// The result is a lower bound of the number of deleted keys, even if it is 0: the keys of a response that was lost, between
+// nodes or on its way to the Client, are deleted but not counted. If progress is not nil, it receives the count so far,
+// about once a second.
 //
 // The delete is not atomic. When it has succeeded, no key remains that existed unchanged throughout the call. A key that is
 // written afterwards stays, even if a frozen node resumes with a request of this call, or of an earlier one that failed. A
-// key that is written during the call may stay or go. The number can be too low if a request had to be sent again.
+// key that is written during the call may stay or go.
 //
 // After ErrUnknown, some of the keys may be gone, and more may go in the next two minutes. Call DeletePrefix again to finish
-// the delete. If a node is older than 0.32.0, the error has the Code errcode.Unsupported.
+// the delete. A delete that has removed no key for a minute also ends in this way. If a node is older than 0.32.0, the error
+// has the Code errcode.Unsupported.
 func (c *Client) DeletePrefix(ctx context.Context, prefix string, progress func(deleted int64)) (deleted int64, err error) {
 	if prefix == "" {
 		return 0, &Error{Request: "DELETE /db", Code: errcode.BadRequest, Err: invalidRequest{errEmptyPrefix}}
@@ -73,7 +80,12 @@ func (s session) deleteMany(ctx context.Context, prefix string, progress func(in
 		return 0, &Error{Request: request.name(), Err: errNoNode}
 	}
 
-	for step.Cursor != "" {
+	// A cursor differs in every response, so only a deleted key shows progress.
+	for progressAt := time.Now(); step.Cursor != ""; {
+		if time.Since(progressAt) > retryTimeout {
+			return deleted, &Error{Request: request.name(), Code: errcode.Unavailable, Unknown: true, Err: errDeleteStalled}
+		}
+
 		request.query = deleteQuery(prefix, step.Cursor)
 		step, err = s.deleteStep(ctx, request)
 		if err != nil {
@@ -82,10 +94,14 @@ func (s session) deleteMany(ctx context.Context, prefix string, progress func(in
 			return deleted, failure
 		}
 
+		if step.Deleted == 0 {
+			continue
+		}
 		deleted += int64(step.Deleted)
-		if progress != nil && step.Deleted > 0 {
+		if progress != nil {
 			progress(deleted)
 		}
+		progressAt = time.Now()
 	}
 	return deleted, nil
 }
