@@ -315,3 +315,34 @@ func TestWatchesOutlastDeadClusterAtBoundedRate(t *testing.T) {
 		t.Errorf("the outage was logged %d times, want once for each of %d watches", got, watches)
 	}
 }
+
+// The watch's node dies some time after its last event, and the other nodes accept connections but never respond.
+func TestWatchReportsAfter45SecondsWithoutEventWhileAddressesHang(t *testing.T) {
+	for _, size := range []int{3, 5} {
+		withMachines(t, func(t *testing.T, m *machines) {
+			all := m.grow(size)
+			setAll(all, behavior{keys: func(w http.ResponseWriter, r *http.Request) {
+				fmt.Fprintln(w, `{"event":"synced","id":"first"}`)
+				http.NewResponseController(w).Flush()
+				time.Sleep(10 * time.Second)
+				setAll(all, behavior{frozen: true})
+			}})
+
+			var lastEvent time.Time
+			var silences []time.Duration
+			ctx := client.WithWatchStatus(m.within(10*time.Minute), func(error) {
+				silences = append(silences, time.Since(lastEvent))
+				setAll(all, behavior{})
+			}, nil)
+			for e, err := range m.clientOf(all).Watch(ctx, client.Watching{}) {
+				mustSucceed(t, err)
+				if lastEvent = time.Now(); e.ID != "first" {
+					break
+				}
+			}
+			if want := []time.Duration{45 * time.Second}; !slices.Equal(silences, want) {
+				t.Errorf("%d nodes: the watch reported after %v, want %v", size, silences, want)
+			}
+		})
+	}
+}
