@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
 )
 
@@ -20,6 +21,22 @@ func summarize(records map[string]record.Record) (text string) {
 		text += key + strings.TrimPrefix(string(records[key].Value), "v")
 	}
 	return text
+}
+
+// streamingClient returns a Client whose watches get these events, 10 ms apart, and then nothing more.
+func streamingClient(t *testing.T, events []string) *client.Client {
+	return fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/db" {
+			fmt.Fprint(w, `{}`)
+			return
+		}
+		for _, event := range events {
+			fmt.Fprintln(w, event)
+			w.(http.Flusher).Flush()
+			time.Sleep(10 * time.Millisecond)
+		}
+		<-r.Context().Done()
+	})
 }
 
 func TestFollowingPrefixNeverYieldsPartialOrUnchangedSnapshot(t *testing.T) {
@@ -40,19 +57,7 @@ func TestFollowingPrefixNeverYieldsPartialOrUnchangedSnapshot(t *testing.T) {
 		time.Second: {"", "de+"},
 	} {
 		simulated(t, func(t *testing.T) {
-			c := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
-				if r.URL.Path != "/db" {
-					fmt.Fprint(w, `{}`)
-					return
-				}
-				for _, event := range events {
-					fmt.Fprintln(w, event)
-					w.(http.Flusher).Flush()
-					time.Sleep(10 * time.Millisecond)
-				}
-				<-r.Context().Done()
-			})
-
+			c := streamingClient(t, events)
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 			defer cancel()
 			var got []string
@@ -74,4 +79,26 @@ func TestFollowingPrefixNeverYieldsPartialOrUnchangedSnapshot(t *testing.T) {
 			time.Sleep(time.Second)
 		})
 	}
+}
+
+// A new checkpoint is news without changes, and must not replace the changes that the loop has not read yet.
+func TestSlowFollowKeepsUnreadChangesWhenCheckpointArrives(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		c := streamingClient(t, []string{
+			`{"event":"synced","id":"c1-7"}`, `{"event":"put","partition":1,"key":"a","value":"v","etag":"8"}`, `{"event":"synced","id":"c1-8"}`,
+		})
+
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		var got []string
+		for records, err := range c.Follow(ctx, "") {
+			if err == nil {
+				got = append(got, summarize(records))
+				time.Sleep(time.Second)
+			}
+		}
+		if want := []string{"", "a"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
 }
