@@ -27,7 +27,10 @@ type Result struct {
 // BatchAll always returns one result per operation, in order. The error matches ErrUnknown if any write of the batch
 // took effect or may do so. In that case, retry only the operations whose own Result.Err matches ErrNotDone but not
 // ErrCondition. Otherwise the error matches ErrNotDone, and also ErrCondition if only conditions failed.
-func (c *Client) BatchAll(ctx context.Context, operations []Op) ([]Result, error) {
+func (c *Client) BatchAll(ctx context.Context, operations []Op) (_ []Result, err error) {
+	s := c.session()
+	defer s.beginCall(ctx, Call{Operation: "batch"}).end(&err)
+
 	results := make([]Result, 0, len(operations))
 	consumed := 0
 	counted := func(yield func(Op) bool) {
@@ -39,9 +42,9 @@ func (c *Client) BatchAll(ctx context.Context, operations []Op) ([]Result, error
 		}
 	}
 
-	err := checkBatchAll(ctx, operations)
+	err = checkBatchAll(ctx, operations)
 	if err == nil {
-		for a, batchErr := range c.Batch(ctx, counted) {
+		for a, batchErr := range s.batch(ctx, counted) {
 			if err = batchErr; err == nil {
 				results = append(results, answeredResult(&operations[len(results)], a))
 			}

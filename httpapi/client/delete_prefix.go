@@ -71,6 +71,8 @@ func (s session) firstDeleteStep(ctx context.Context, prefix, cursor string) (de
 
 // deleteMany sends the requests of a delete by prefix.
 func (s session) deleteMany(ctx context.Context, prefix string, progress func(int64)) (deleted int64, err error) {
+	defer s.beginCall(ctx, Call{Operation: "delete_prefix", Prefix: prefix}).end(&err)
+
 	request := call{method: http.MethodDelete, path: "/db", idempotent: true, policy: anyNode}
 	step, err := s.firstDeleteStep(ctx, prefix, "")
 	switch {

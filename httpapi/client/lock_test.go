@@ -175,6 +175,25 @@ func TestLockIsLostWhileMachineSleeps(t *testing.T) {
 	})
 }
 
+func TestOnlyBusyLockMatchesErrLockBusy(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		c := fakeNodeClient(t, (&lockNode{value: "another holder", version: 1}).ServeHTTP)
+		_, busy := c.TryLock(t.Context(), "lock", time.Minute, 0)
+		expectKind(t, "a busy lock", busy, client.ErrLockBusy)
+		expectKind(t, "a busy lock", busy, client.ErrCondition)
+
+		_, failedPut := c.Put(t.Context(), "lock", nil, client.PutOptions{IfAbsent: true})
+		expectKind(t, "a put", failedPut, client.ErrCondition)
+		cancelled, cancel := context.WithCancelCause(t.Context())
+		cancel(busy) // as an errgroup does
+		for _, err := range []error{failedPut, errorOf(c.TryLock(cancelled, "other", time.Minute, 0))} {
+			if err == nil || errors.Is(err, client.ErrLockBusy) {
+				t.Errorf("got %v, want an error other than ErrLockBusy", err)
+			}
+		}
+	})
+}
+
 func TestTryLockGivesUpAfterItsWait(t *testing.T) {
 	for _, wait := range []time.Duration{-time.Hour, 0, 300 * time.Millisecond, 3 * time.Second} {
 		simulated(t, func(t *testing.T) {

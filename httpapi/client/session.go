@@ -19,6 +19,9 @@ type session struct {
 	waits          func(error)
 	retryAllWrites bool
 	disableMux     bool
+	hook           func(context.Context, *Call) func()
+
+	hookFields []field // the hook's headers for the current call
 
 	cluster     *cluster
 	clusterID   string // if not empty, calls are for this cluster, even if the nodes move to another one
@@ -35,7 +38,9 @@ type session struct {
 }
 
 func (c *Client) session() session {
-	s := session{token: c.Token, waits: c.Waits, retryAllWrites: c.RetryAllWrites, disableMux: c.DisableMerging, cluster: c.cluster}
+	s := session{
+		token: c.Token, waits: c.Waits, retryAllWrites: c.RetryAllWrites, disableMux: c.DisableMerging, hook: c.Hook, cluster: c.cluster,
+	}
 	if c.tokenFile != nil && c.Token == c.tokenFile.first {
 		s.tokenFile = c.tokenFile
 	}

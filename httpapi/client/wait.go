@@ -14,8 +14,10 @@ const longPollTimeout = 50 * time.Second
 
 // Wait blocks until key no longer has the given version, and returns its value; Value.Found is false if the key was
 // deleted. With version 0 it blocks until the key exists. It repeats its long poll until ctx is done.
-func (c *Client) Wait(ctx context.Context, key string, version Version) (Value, error) {
-	return c.session().wait(ctx, key, version)
+func (c *Client) Wait(ctx context.Context, key string, version Version) (_ Value, err error) {
+	s := c.session()
+	defer s.beginCall(ctx, Call{Operation: "wait", Key: key}).end(&err)
+	return s.wait(ctx, key, version)
 }
 
 func (s session) wait(ctx context.Context, key string, version Version) (Value, error) {

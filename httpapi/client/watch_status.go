@@ -7,9 +7,9 @@ import (
 
 type watchStatusKey struct{}
 
-// WithWatchStatus returns a context that makes Watch and Follow report whether they are current. They call onWait when
-// they stop being current, and onCurrent when they are current again and the loop has seen the changes. The calls
-// alternate, beginning with onWait, and run in the loop's goroutine between its iterations.
+// WithWatchStatus returns a context that makes Watch, Follow and Cache report whether they are current. They call onWait
+// when they stop being current, and onCurrent when they are current again and the loop has seen the changes. The calls
+// alternate, beginning with onWait, and run in the loop's goroutine between its iterations, or in that of a Cache's OnChange.
 //
 // Either function may be nil. Without onWait or Client.Waits, the changes are logged with package slog.
 func WithWatchStatus(ctx context.Context, onWait func(error), onCurrent func()) context.Context {

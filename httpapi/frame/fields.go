@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// maxFields limits the header fields in a frame, because a parsed field uses far more memory than its encoding.
-const maxFields = 32
+// MaxFields limits the header fields in a frame, because a parsed field uses far more memory than its encoding.
+const MaxFields = 32
 
 // AppendField appends a line "name:value" for each value. As in net/http, a line break becomes a space.
 func AppendField(head []byte, name string, values ...string) []byte {
@@ -29,7 +29,7 @@ var lineBreaks = strings.NewReplacer("\n", " ", "\r", " ")
 // as net/http does.
 func ParseFields(header http.Header, text string) error {
 	count := strings.Count(text, "\n")
-	if count > maxFields {
+	if count > MaxFields {
 		return ErrMalformed
 	}
 
@@ -67,13 +67,14 @@ func canonicalName(name string) string {
 		return name
 	}
 
-	if !isValidName(name) {
+	if !IsValidName(name) {
 		return ""
 	}
 	return textproto.CanonicalMIMEHeaderKey(name)
 }
 
-func isValidName(name string) bool {
+// IsValidName reports whether a field of a frame may have this name.
+func IsValidName(name string) bool {
 	for _, c := range []byte(name) {
 		isLetter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 		isDigit := c >= '0' && c <= '9'

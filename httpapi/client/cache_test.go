@@ -1,0 +1,282 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/errcode"
+)
+
+// cachedNode is a fake node whose watches send the key p/a and a checkpoint, and then a heartbeat every 15 s.
+type cachedNode struct {
+	t           *testing.T
+	client      *client.Client
+	lines       chan string // further lines for the open watch
+	connections atomic.Int32
+	isSilent    atomic.Bool  // watches send only the test's lines
+	status      atomic.Int32 // if not 0, the response to new watches
+	slept       atomic.Int64 // how far the wall clock is ahead of the monotonic one
+}
+
+func withCachedNode(t *testing.T, test func(t *testing.T, n *cachedNode)) {
+	simulated(t, func(t *testing.T) {
+		n := &cachedNode{t: t, lines: make(chan string)}
+		n.client = fakeNodeClient(t, n.serve)
+		n.client.Waits = func(error) {}
+		n.client.SetWallClock(func() time.Time { return time.Now().Add(time.Duration(n.slept.Load())) })
+		test(t, n)
+	})
+}
+
+func putEvent(key, value string, version int) string {
+	return fmt.Sprintf(`{"event":"put","partition":1,"key":%q,"value":%q,"etag":"%d"}`, key, value, version)
+}
+
+func syncedEvent() string {
+	return fmt.Sprintf(`{"event":"synced","id":"c-%d"}`, time.Now().UnixMicro())
+}
+
+func (n *cachedNode) serve(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path != "/db" {
+		fmt.Fprint(w, `{}`)
+		return
+	}
+	if status := int(n.status.Load()); status != 0 {
+		w.Header().Set(errcode.Header, map[int]string{403: errcode.Forbidden, 503: errcode.NodesMissing}[status])
+		w.WriteHeader(status)
+		return
+	}
+
+	n.connections.Add(1)
+	if !n.isSilent.Load() {
+		fmt.Fprintln(w, putEvent("p/a", "old", 1)+"\n"+syncedEvent())
+	}
+	for heartbeats := time.Tick(15 * time.Second); ; {
+		http.NewResponseController(w).Flush()
+		select {
+		case line := <-n.lines:
+			fmt.Fprintln(w, line)
+		case <-heartbeats:
+			if !n.isSilent.Load() {
+				fmt.Fprintln(w, syncedEvent())
+			}
+		case <-r.Context().Done():
+			return
+		}
+	}
+}
+
+func (n *cachedNode) send(lines ...string) {
+	for _, line := range lines {
+		n.lines <- line
+		synctest.Wait()
+	}
+}
+
+// open returns a Cache whose context has already ended.
+func (n *cachedNode) open(options client.CacheOptions) *client.Cache {
+	ctx, cancel := context.WithCancel(n.t.Context())
+	defer cancel()
+	cache, err := n.client.Cache(ctx, "p/", options)
+	mustSucceed(n.t, err)
+	n.t.Cleanup(cache.Close)
+	synctest.Wait()
+	return cache
+}
+
+// expectCached checks what a read of p/a returns: a value, "missing" or "stale".
+func expectCached(t *testing.T, cache *client.Cache, want string, wantCurrent bool) {
+	t.Helper()
+	value, err := cache.Get("p/a")
+	all, allErr := cache.All()
+	got := string(value.Bytes)
+	if err != nil {
+		expectKind(t, "Get", err, client.ErrStale)
+		expectKind(t, "All", allErr, client.ErrStale)
+		got = "stale"
+	} else if !value.Found {
+		got = "missing"
+	}
+	if got != want || cache.Current() != wantCurrent || all["p/a"].Version != value.Version {
+		t.Errorf("got %s (%v; current: %t; all: %v), want %s (current: %t)", got, err, cache.Current(), all, want, wantCurrent)
+	}
+}
+
+func TestCacheFollowsChangesUntilClosed(t *testing.T) {
+	withCachedNode(t, func(t *testing.T, n *cachedNode) {
+		cache := n.open(client.CacheOptions{})
+		value, _ := cache.Get("p/a")
+		value.Bytes[0] = 'c'
+		expectCached(t, cache, "old", true)
+		if _, err := cache.Get("a"); err == nil || errors.Is(err, client.ErrStale) {
+			t.Errorf("a key outside the prefix: got %v, want an error other than ErrStale", err)
+		}
+
+		n.send(putEvent("p/a", "new", 2))
+		expectCached(t, cache, "new", true)
+		n.send(`{"event":"delete","partition":1,"key":"p/a"}`)
+		expectCached(t, cache, "missing", true)
+
+		cache.Close()
+		expectCached(t, cache, "stale", false)
+		expectKind(t, "WaitCurrent", cache.WaitCurrent(t.Context()), client.ErrStale)
+	})
+}
+
+func TestIdleCacheStaysCurrentOnOneConnection(t *testing.T) {
+	withCachedNode(t, func(t *testing.T, n *cachedNode) {
+		cache := n.open(client.CacheOptions{MaxStale: time.Nanosecond})
+		for range 100 {
+			time.Sleep(7 * time.Second)
+			expectCached(t, cache, "old", true)
+		}
+		if got := n.connections.Load(); got != 1 {
+			t.Errorf("got %d connections, want 1", got)
+		}
+	})
+}
+
+func TestCacheFailsMaxStaleAfterItsWatchReports(t *testing.T) {
+	for name, outage := range map[string]struct {
+		begin     func(n *cachedNode)
+		noticedIn time.Duration
+	}{
+		"silence": {func(n *cachedNode) { n.isSilent.Store(true) }, 45 * time.Second},
+		"no quorum": {func(n *cachedNode) {
+			n.status.Store(http.StatusServiceUnavailable)
+			n.send(quorumLost)
+		}, 0},
+	} {
+		for maxStale, later := range map[time.Duration]string{0: "stale", client.NoStaleLimit: "old"} {
+			t.Run(fmt.Sprint(name, "/", later), func(t *testing.T) {
+				withCachedNode(t, func(t *testing.T, n *cachedNode) {
+					cache := n.open(client.CacheOptions{MaxStale: maxStale})
+					outage.begin(n)
+					time.Sleep(outage.noticedIn + 59*time.Second)
+					expectCached(t, cache, "old", false)
+					time.Sleep(2 * time.Second)
+					expectCached(t, cache, later, false)
+
+					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+					defer cancel()
+					err := cache.WaitCurrent(ctx)
+					expectKind(t, "WaitCurrent", err, client.ErrStale)
+					expectKind(t, "WaitCurrent", err, context.DeadlineExceeded)
+
+					n.isSilent.Store(false)
+					n.status.Store(0)
+					mustSucceed(t, cache.WaitCurrent(t.Context()))
+					expectCached(t, cache, "old", true)
+				})
+			})
+		}
+	}
+}
+
+func TestCacheKeepsOldKeysDuringResetButNotBeyondMaxStale(t *testing.T) {
+	withCachedNode(t, func(t *testing.T, n *cachedNode) {
+		cache := n.open(client.CacheOptions{})
+		n.isSilent.Store(true)
+		n.send(`{"event":"reset"}`)
+		for i := range 7 {
+			expectCached(t, cache, "old", false)
+			time.Sleep(9 * time.Second)
+			n.send(putEvent(fmt.Sprint("p/", i), "v", 2))
+		}
+		expectCached(t, cache, "stale", false)
+
+		n.send(syncedEvent())
+		expectCached(t, cache, "missing", true)
+	})
+}
+
+func TestCacheIsCurrentAfterSleepOnlyOnNewConnection(t *testing.T) {
+	for name, wake := range map[string]func(n *cachedNode, cache *client.Cache){
+		"an old heartbeat comes first": func(n *cachedNode, _ *client.Cache) { n.send(syncedEvent() + "\n" + `{"event":"synced","id":"c-1"}`) },
+		"a read comes first":           func(_ *cachedNode, cache *client.Cache) { cache.Get("p/a") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCachedNode(t, func(t *testing.T, n *cachedNode) {
+				cache := n.open(client.CacheOptions{})
+				n.isSilent.Store(true)
+				n.slept.Store(int64(106 * time.Second))
+				wake(n, cache)
+				time.Sleep(time.Second)
+				if got := n.connections.Load(); got != 2 {
+					t.Errorf("got %d connections, want 2", got)
+				}
+
+				n.send(putEvent("p/a", "new", 2))
+				expectCached(t, cache, "stale", false)
+				n.send(syncedEvent())
+				expectCached(t, cache, "new", true)
+			})
+		})
+	}
+}
+
+func TestSlowOnChangeGetsAllChangedKeysAndDelaysNoRead(t *testing.T) {
+	withCachedNode(t, func(t *testing.T, n *cachedNode) {
+		calls := make(chan string, 9)
+		var cache *client.Cache
+		cache = n.open(client.CacheOptions{OnChange: func(keys []string) {
+			calls <- fmt.Sprint(keys)
+			time.Sleep(10 * time.Minute)
+			if len(keys) > 1 {
+				cache.Close()
+				close(calls)
+			}
+		}})
+
+		n.send(putEvent("p/a", "old", 1), putEvent("p/b", "v", 2), putEvent("p/c", "v", 3), putEvent("p/a", "new", 4), putEvent("p/b", "v", 2))
+		time.Sleep(5 * time.Minute)
+		expectCached(t, cache, "new", true)
+
+		var got []string
+		for keys := range calls {
+			got = append(got, keys)
+		}
+		if want := []string{"[p/b]", "[p/a p/c]"}; !slices.Equal(got, want) {
+			t.Errorf("got the calls %q, want %q", got, want)
+		}
+	})
+}
+
+func TestCacheFailsAtOnceWhenItsWatchEnds(t *testing.T) {
+	withCachedNode(t, func(t *testing.T, n *cachedNode) {
+		cache := n.open(client.CacheOptions{MaxStale: client.NoStaleLimit})
+		n.status.Store(http.StatusForbidden)
+		n.send(quorumLost)
+		time.Sleep(time.Second)
+
+		expectCached(t, cache, "stale", false)
+		for _, err := range []error{cache.WaitCurrent(t.Context()), errorOf(n.client.Cache(t.Context(), "p/", client.CacheOptions{}))} {
+			if e, ok := errors.AsType[*client.Error](err); !ok || e.Code != errcode.Forbidden {
+				t.Errorf("got %v, want the code forbidden", err)
+			}
+		}
+	})
+}
+
+func TestCacheEndsIfContextEndsDuringLoad(t *testing.T) {
+	withCachedNode(t, func(t *testing.T, n *cachedNode) {
+		n.isSilent.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		expectKind(t, "Cache", errorOf(n.client.Cache(ctx, "p/", client.CacheOptions{})), context.DeadlineExceeded)
+
+		time.Sleep(time.Minute)
+		if got := n.connections.Load(); got != 1 {
+			t.Errorf("got %d connections, want 1", got)
+		}
+		expectKind(t, "a negative limit", errorOf(n.client.Cache(t.Context(), "p/", client.CacheOptions{MaxStale: -1})), client.ErrNotDone)
+	})
+}
