@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -18,8 +19,15 @@ const quickStart = "docs/quickstart.md"
 
 // runnable reports whether the tests run a block. Commands that need a reader's own machines are "sh".
 func runnable(b harness.CodeBlock) bool {
+	if b.Language == "python" && needsPythonPackage.MatchString(b.Text) {
+		return false
+	}
 	return slices.Contains([]string{"console", "python", "js", "go"}, b.Language)
 }
+
+// needsPythonPackage matches the examples that need more than the file dht.py. Tests in tests/e2e/sdk and tests/e2e/deploy
+// run them.
+var needsPythonPackage = regexp.MustCompile(`opentelemetry|import pytest|dht\.testing`)
 
 // TestManualExamplesRun follows each page from top to bottom, with only the ports changed.
 func TestManualExamplesRun(t *testing.T) {
@@ -90,7 +98,7 @@ func runBlock(t *testing.T, s *readerShell, block harness.CodeBlock) {
 	switch block.Language {
 	case "console":
 		for _, program := range []string{"jq", "python3"} {
-			if strings.Contains(block.Text, "$ "+program+" ") {
+			if strings.Contains(block.Text, "$ "+program+" ") || strings.Contains(block.Text, "$("+program+" ") {
 				harness.Need(t, program)
 			}
 		}
