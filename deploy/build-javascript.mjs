@@ -16,15 +16,15 @@ function tsc(line) {
 }
 
 tsc(`--strict --checkJs --declaration --emitDeclarationOnly ${source}/dht.js`)
-copyFileSync(`${source}/express.d.ts`, "build/express.d.ts")
+for (const name of ["express.d.ts", "testing.d.ts"]) copyFileSync(`${source}/${name}`, `build/${name}`)
 
-// A check of these two would need the types of Node and Express.
-tsc(`--allowJs --noCheck --module commonjs --esModuleInterop ${source}/node.js ${source}/express.js`)
+// A check of these would need the types of Node and Express.
+tsc(`--allowJs --noCheck --module commonjs --esModuleInterop ${source}/node.js ${source}/express.js ${source}/testing.js`)
 writeFileSync("build/package.json", JSON.stringify({ type: "commonjs" }))
 
 // Some tools resolve the "require" condition although the program can load ES modules, so its target tries the ES module first.
 // Otherwise esbuild with --conditions would define each class twice, and @vercel/nft would omit the files that Node loads.
-for (const entry of ["dht", "node", "express"]) {
+for (const entry of ["dht", "node", "express", "testing"]) {
 	writeFileSync(`build/require-${entry}.js`, `try {
 	module.exports = require("../${source}/${entry}.js")
 } catch {

@@ -1,14 +1,17 @@
 #!/bin/sh
 # Builds the wheel of the Python client and the npm tarball of the JavaScript client. "make dist" runs it:
 #
-#   sh deploy/package-clients.sh v1.2.3 dist
+#   sh deploy/package-clients.sh v1.2.3 dist linux/amd64
+#
+# For each platform, it also packs the program in that directory, here dist/dht-linux-amd64, for pip and for npm.
 #
 # It leaves out a package whose tools are missing, and says so: "make dist" needs only Go for binaries and images.
 set -eu
-[ $# = 2 ] || { echo "usage: $0 VERSION DIRECTORY" >&2; exit 2; }
+[ $# -ge 2 ] || { echo "usage: $0 VERSION DIRECTORY [PLATFORM...]" >&2; exit 2; }
 version=${1#v}
 mkdir -p "$2"
 out=$(cd "$2" && pwd)
+shift 2
 
 # After a git tag the version can be like 1.2.4-0.20270102150405-0123456789ab. npm takes that, but Python (PEP 440)
 # needs 1.2.4.dev20270102150405+0123456789ab. After 1.3.0-rc1 it must sort behind it, and +dirty may follow.
@@ -23,7 +26,7 @@ trap 'rm -rf "$copy"' EXIT
 cd "$(dirname "$0")/.."
 mkdir -p "$copy/deploy" "$copy/httpapi/client/javascript" "$copy/httpapi/client/python/dht"
 cp LICENSE README.md package.json pyproject.toml "$copy"
-cp deploy/build-javascript.mjs "$copy/deploy"
+cp deploy/build-javascript.mjs deploy/package_program.py "$copy/deploy"
 cp httpapi/client/javascript/*.js httpapi/client/javascript/*.d.ts "$copy/httpapi/client/javascript"
 package=httpapi/client/python/dht
 cp $package/*.py $package/py.typed "$copy/$package"
@@ -60,3 +63,10 @@ else
 	typescript=$(sed -n 's/.*"typescript": "\([^"]*\)".*/\1/p' package.json)
 	echo "no JavaScript package: it needs npm, and a tsc that knows ES2026: npm install --global typescript@$typescript"
 fi
+
+for platform; do
+	works python3 --version || { echo "no packages of the program: they need python3"; break; }
+	binary=$out/dht-${platform%/*}-${platform#*/}
+	[ "${platform%/*}" != windows ] || binary=$binary.exe
+	python3 deploy/package_program.py "$binary" "$platform" "$version" "$python_version" "$out"
+done

@@ -109,12 +109,13 @@ func TestMakeDistBuildsPackages(t *testing.T) {
 	wanted := []string{
 		"dht-linux-", "dht_VERSION_", "dht-VERSION-1.", // the program, deb and rpm
 		"pipelinedht-VERSION-py3-none-any.whl", "dht-js-VERSION.tgz", "pipelinedht-VERSION.tgz", // the clients and the chart
+		"pipelinedht_bin-VERSION-py3-none-manylinux", "pipelinedht-bin-linux-", // the program for pip and npm
 	}
 	if soak.Enabled {
 		version = "1.8.7"
 		checkout.run("git", "tag", "v"+version)
 		platforms += " windows/amd64"
-		wanted = append(wanted, "dht-windows-amd64.exe")
+		wanted = append(wanted, "dht-windows-amd64.exe", "pipelinedht_bin-VERSION-py3-none-win_amd64.whl", "pipelinedht-bin-win32-x64-VERSION.tgz")
 	}
 
 	checkout.run("make", "dist", "PLATFORMS="+platforms)

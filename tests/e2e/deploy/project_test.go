@@ -41,6 +41,12 @@ func newProject(t *testing.T, programs ...string) project {
 	return p
 }
 
+// write creates or replaces a file in the project.
+func (p project) write(name, text string) {
+	p.t.Helper()
+	must(p.t, os.WriteFile(filepath.Join(p.dir, name), []byte(text), 0o644))
+}
+
 // run runs a command in the project, and returns its standard output.
 func (p project) run(name string, args ...string) string {
 	p.t.Helper()
