@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import time
 from collections.abc import Callable
 from http import HTTPStatus
 from typing import Optional
@@ -38,17 +39,24 @@ async def _delete_in_steps(nodes: _Nodes, prefix: str, progress: Optional[Callab
 
     nodes = nodes.in_one_cluster()  # In another cluster, the cursor would skip keys.
     total = 0
+    timeout = max(nodes.timeout, _MIN_STEP_TIMEOUT)
+    until = time.monotonic() + timeout
     while cursor:
         try:
+            if time.monotonic() > until:  # Each response has a new cursor, so only a count shows progress.
+                text = f"the delete by prefix has made no progress for {timeout:g} s: check dht status"
+                raise TableError(text, code="unavailable")
             deleted, cursor = await _delete_step(nodes, prefix, cursor)
         except TableError as error:
             reason = str(error).removesuffix(_MAY_HAVE_TAKEN_EFFECT)
             text = f"{reason}. Some keys may have been deleted. To delete the rest, call delete_prefix again"
             raise Unknown(text, error.status, error.code) from None
 
-        total += deleted
-        if progress and deleted:
-            progress(total)
+        if deleted:
+            total += deleted
+            if progress:
+                progress(total)
+            until = time.monotonic() + timeout
     return total
 
 
