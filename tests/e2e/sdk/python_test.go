@@ -3,6 +3,7 @@
 package sdk_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -10,11 +11,82 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"pipelinedht/tests/harness"
 )
+
+const (
+	pythonPage = "docs/clients/python.md"
+
+	// pythonWithLibraries is the interpreter for which .ci/install provides OpenTelemetry, freezegun, pytest and mypy.
+	pythonWithLibraries = "python@libraries"
+)
+
+func TestPythonHookSuitePasses(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	runScript(t, packagedClients(t), []string{"DHT_ADDR=" + n.Address(), "PYTHONWARNINGS=error"}, "hook_test.py")
+}
+
+func TestPythonRecipeMakesOneSpanPerCallUnderItsParent(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	recipe := filepath.Join(t.TempDir(), "recipe.py")
+	code := harness.MatchIn(t, pythonPage, "(?s)\n## Tracing\n.*?```python\n(.*?)```")
+	must(t, os.WriteFile(recipe, []byte(strings.ReplaceAll(code, "localhost:9876", n.Address())), 0o600))
+
+	got := runWithLibraries(t, []string{"DHT_ADDR=" + n.Address()}, "testdata/spans.py", recipe)
+
+	const want = "one/get:UNSET one/list:UNSET one/put:UNSET root/add:UNSET sync/add:UNSET sync/put:ERROR " +
+		"two/get:UNSET two/list:UNSET two/put:UNSET"
+	if got != want {
+		t.Errorf("got the spans %s, want %s", got, want)
+	}
+}
+
+func TestPythonClientWorksUnderFrozenClocks(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	runWithLibraries(t, []string{"DHT_ADDR=" + n.Address()}, "testdata/frozen.py")
+}
+
+func TestPythonPageAndResultTypesPassStrictMypy(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	blocks := slices.DeleteFunc(harness.ReadPage(t, pythonPage).Blocks, func(b harness.CodeBlock) bool { return b.Language != "python" })
+	if len(blocks) == 0 {
+		t.Fatalf("%s has no examples", pythonPage)
+	}
+	for i, block := range blocks {
+		if strings.Contains(block.Text, "cast(") || strings.Contains(block.Text, "type: ignore") {
+			t.Errorf("this example overrides its types:\n%s", block.Text)
+		}
+		must(t, os.WriteFile(filepath.Join(dir, fmt.Sprintf("example%d.py", i+1)), []byte(block.Text), 0o600))
+	}
+
+	// On PYTHONPATH, the client counts as an installed package, whose own source is left to make lint.
+	runWithLibraries(t, nil, "-m", "mypy", "--strict", "--cache-dir", t.TempDir(), dir, "testdata/result_types.py")
+}
+
+// runWithLibraries runs pythonWithLibraries with the client's package, and returns its output.
+func runWithLibraries(t *testing.T, env []string, arguments ...string) string {
+	t.Helper()
+	harness.Need(t, pythonWithLibraries)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, pythonWithLibraries, arguments...)
+	cmd.Env = slices.Concat(os.Environ(), env, []string{"PYTHONPATH=" + packagedClients(t), "PYTHONDONTWRITEBYTECODE=1"})
+	cmd.Stderr = t.Output()
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%q: %v\n%s", arguments, err, out)
+	}
+	return string(out)
+}
 
 // The script brings its own fake node, and sets the clocks.
 func TestPythonCacheSuitePasses(t *testing.T) {
