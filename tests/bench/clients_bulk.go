@@ -19,6 +19,9 @@ var bulkSets = []app.Load{
 	{Prefix: "large/", Keys: 5, ValueBytes: 2_000_000},
 }
 
+// longListing is a set of documents that takes many pages to list.
+var longListing = app.Load{Prefix: "many/", Keys: 100_000, ValueBytes: 20}
+
 // measureBulk compares calls on many keys from Python and Node, and a put that a watcher receives.
 func measureBulk(b *bench) {
 	ops := []app.Op{app.GetAll, app.PutAll, app.ListKeys, app.ListRecords, app.FirstState}
@@ -35,7 +38,12 @@ func measureBulk(b *bench) {
 
 func (b *bench) bulkLoads(language string, ops ...app.Op) (loads []app.Load) {
 	for _, op := range ops {
-		for _, load := range bulkSets {
+		sets := bulkSets
+		if op == app.ListKeys || op == app.ListRecords {
+			sets = append(slices.Clone(sets), longListing)
+		}
+
+		for _, load := range sets {
 			load.Op = op
 			load.Language = language
 			load.Callers = 1
@@ -46,12 +54,14 @@ func (b *bench) bulkLoads(language string, ops ...app.Op) (loads []app.Load) {
 	return loads
 }
 
-// bulkTitle names a load on one of bulkSets.
+// bulkTitle names a load on one of bulkSets, or on longListing.
 func bulkTitle(load app.Load) string {
 	size := fmt.Sprint(load.ValueBytes, " B")
 	switch {
 	case load.Prefix == longPrefix:
 		size = "keys of 1 kB"
+	case load.Prefix == longListing.Prefix:
+		size = fmt.Sprint(load.Keys, " small values")
 	case load.ValueBytes >= 1e6:
 		size = fmt.Sprint(load.ValueBytes/1e6, " MB")
 	case load.ValueBytes >= 1e3:

@@ -90,8 +90,7 @@ func (b *bench) storeRows(s *store, load app.Load) (rows []*row) {
 	rows = append(rows, b.appRow(s.Store, s, load))
 
 	// TLS tables compare only with the last release, which has default options.
-	hasOptions := (load.Language == inNode && !load.Op.IsBulk()) || load.Language == inExpress
-	if s.Store == ourStore && s.CAFile == "" && hasOptions {
+	if s.Store == ourStore && s.CAFile == "" && load.Language == inExpress {
 		tuned := *s
 		tuned.Tuned = true
 		rows = append(rows, b.appRow("dht with options", &tuned, load))

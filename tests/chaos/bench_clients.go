@@ -73,7 +73,6 @@ type libraries struct {
 	goCaller   string // testdata/caller.go, built with the Go client
 	pythonPath string
 	javaScript string // path of the JavaScript module
-	multiplex  bool   // enable the JavaScript client's merge option
 }
 
 // librariesOf returns the clients in the source tree at source. It builds the Go caller in dir.
@@ -132,7 +131,7 @@ func (o scriptOptions) command(ctx context.Context, via, testdata string) *exec.
 		viaGo:         {o.goCaller},
 		viaPython:     {"python3", "-B", filepath.Join(testdata, "caller.py"), "asyncio"},
 		viaThreads:    {"python3", "-B", filepath.Join(testdata, "caller.py"), "threads"},
-		viaJavaScript: {"node", filepath.Join(testdata, "caller.mjs"), o.javaScript, fmt.Sprint(o.multiplex)},
+		viaJavaScript: {"node", filepath.Join(testdata, "caller.mjs"), o.javaScript},
 	}[via]
 	line = append(line, fmt.Sprint(o.instances), fmt.Sprint(o.watches), fmt.Sprint(o.deadline.Seconds()), tickPrefix)
 

@@ -4,15 +4,12 @@ package chaos
 
 import (
 	"cmp"
-	"flag"
 	"fmt"
 	"regexp"
 	"testing"
 
 	"pipelinedht/tests/harness"
 )
-
-var mergeFlag = flag.Bool("merge", false, "in TestBenchWorse, give today's JavaScript client the option merge")
 
 // TestBenchWorse implements make bench-worse. It fails if a regression is confirmed or a row cannot be measured.
 // Suspects are only listed.
@@ -28,7 +25,6 @@ func TestBenchWorse(t *testing.T) {
 	creds := prepareClients(t)
 	release := side{"release", harness.BuildCommit(t, commit), librariesOf(t, harness.SourceOfCommit(t, commit), t.TempDir()), creds}
 	today := side{"today", harness.Program(), librariesOf(t, harness.Path(t, "."), t.TempDir()), creds}
-	today.libraries.multiplex = *mergeFlag
 
 	var confirmedTable, suspectTable string
 	for _, tr := range trials {

@@ -1,10 +1,10 @@
 // Calls and watches through the JavaScript client. The type script in bench_clients.go describes its lines.
-// Two further arguments come first: the path of the client's module, and whether its tables merge calls.
+// A further argument comes first: the path of the client's module.
 
 /** @typedef {import("../../../httpapi/client/javascript/dht.js").Table} Table */
 
 const process = /** @type {any} */ (globalThis).process
-const [library, merges, instances, watches, deadline, prefix, ...addresses] = process.argv.slice(2)
+const [library, instances, watches, deadline, prefix, ...addresses] = process.argv.slice(2)
 const dht = await import(library)
 
 /** @typedef {{key: string, value: Uint8Array, options: {signal?: AbortSignal}}} Arguments */
@@ -66,9 +66,8 @@ async function watch(table, instance) {
 	}
 }
 
-const tableOptions = merges === "true" ? { merge: true } : {} // Releases before 0.24.0 refuse the option.
 /** @type {Table[]} */
-const tables = Array.from({ length: Number(instances) }, () => new dht.Table(addresses, tableOptions))
+const tables = Array.from({ length: Number(instances) }, () => new dht.Table(addresses))
 for (const [instance, table] of tables.slice(0, Number(watches)).entries()) {
 	watch(table, instance).catch(console.error) // A watch that has failed counts as blind.
 }

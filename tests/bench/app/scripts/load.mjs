@@ -8,7 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises"
 
 import { bulkCall } from "./bulk.mjs"
 
-/** @typedef {{Store: string, Addresses: string[], Pool: number, Tuned: boolean, Language: string}} Cluster */
+/** @typedef {{Store: string, Addresses: string[], Pool: number, Language: string}} Cluster */
 /** @typedef {{Op: "Get" | "Put" | "Hot counter", Callers: number, Duration: number, Deadline: number}} Load */
 /**
  * @typedef {{
@@ -29,12 +29,12 @@ const redisReplicas = 2
 const connectors = {
 	release: cluster => connectors.dht(cluster),
 
-	async dht({ Addresses, Tuned, Language }) {
+	async dht({ Addresses, Language }) {
 		const usesFetch = Language === "Node with fetch"
 		/** @type {typeof import("../../../../httpapi/client/javascript/node.js")} */
 		const { Table } = await import(`${clientDir}/javascript/${usesFetch ? "dht" : "node"}.js`)
 		const nodes = usesFetch ? Addresses.map(address => `https://${address}`) : Addresses // fetch ignores DHT_CA
-		const table = new Table(nodes, Tuned || Language === "Node with merge" ? { merge: true } : {})
+		const table = new Table(nodes)
 		return {
 			get: async (key, signal) => (await table.get(key, { signal }))?.bytes,
 			put: (key, value, signal) => table.put(key, value, { signal }),

@@ -31,7 +31,7 @@ async function openStore({ Store, Addresses, Pool, Tuned }) {
 
 	const { Table } = await import(`${clientDir}/javascript/node.js`)
 	const { SessionStore } = await import(`${clientDir}/javascript/express.js`)
-	if (Tuned) return new SessionStore(new Table(Addresses, { merge: true }), { touchAfter: 60 })
+	if (Tuned) return new SessionStore(new Table(Addresses), { touchAfter: 60 })
 	return new SessionStore(new Table(Addresses))
 }
 
