@@ -104,6 +104,36 @@ func TestManualNamesGoThatMakeSelects(t *testing.T) {
 	}
 }
 
+func TestMakeTestRunsEachTestOfSimulationOnceOnAnyNumberOfCores(t *testing.T) {
+	t.Parallel()
+	var tests []string
+	for name, text := range readSources(t) {
+		if path.Dir(name) != "cmd/internal/simulation" {
+			continue
+		}
+		for _, match := range regexp.MustCompile(`(?m)^func (Test\w+)`).FindAllStringSubmatch(text, -1) {
+			tests = append(tests, match[1])
+		}
+	}
+	slices.Sort(tests)
+
+	for cores, wantJobs := range map[string]int{"1": 1, "2": 1, "4": 3, "64": 8} {
+		cmd := exec.Command("make", "--silent", "--file=Makefile", "--file=-", "jobs", "CORES="+cores)
+		cmd.Dir = moduleRoot
+		cmd.Stdin = strings.NewReader("jobs: ; @$(SIMULATION_JOBS)\n")
+		jobs, err := cmd.Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		run := regexp.MustCompile(`Test\w+`).FindAllString(string(jobs), -1)
+		slices.Sort(run)
+		if got := strings.Count(string(jobs), "-run="); got != wantJobs || !slices.Equal(run, tests) {
+			t.Errorf("%s cores: got %d jobs with %d tests, want %d with %d", cores, got, len(run), wantJobs, len(tests))
+		}
+	}
+}
+
 // make soak names its end-to-end tests in a -run pattern, and no other target compiles the files that need both tags.
 func TestMakeSoakRunsEveryTestThatNeedsTagsE2EAndSoak(t *testing.T) {
 	t.Parallel()
