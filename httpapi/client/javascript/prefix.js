@@ -3,6 +3,7 @@
 import { escapeKey } from "./arguments.js"
 import { TableError, Unknown } from "./errors.js"
 import { mayHaveTakenEffect } from "./request.js"
+import { now } from "./waiting.js"
 
 /** @import { HookHeaders } from "./hook.js" */
 /** @import { Nodes } from "./nodes.js" */
@@ -21,11 +22,18 @@ async function deleteByPrefix(nodes, prefix, { progress, ...options }) {
 
 	const inOneCluster = nodes.forLock() // In another cluster, the cursor would skip keys.
 	let total = 0
+	let progressAt = now() // Each response has a new cursor, so only a deleted key shows progress.
 	while (cursor) {
+		if (now() - progressAt > stepTimeout(nodes)) {
+			throw asPartlyDeleted(new TableError(`DELETE /db has deleted no key for ${stepTimeout(nodes)} s`, 0, "unavailable"))
+		}
+
 		const step = await deleteStep(inOneCluster, prefix, cursor, options).catch(error => { throw asPartlyDeleted(error) })
 		cursor = step.cursor
+		if (step.deleted === 0) continue
 		total += step.deleted
-		if (step.deleted > 0) progress?.(total)
+		progress?.(total)
+		progressAt = now()
 	}
 	return total
 }
@@ -39,12 +47,15 @@ async function deleteByPrefix(nodes, prefix, { progress, ...options }) {
  */
 async function deleteStep(nodes, prefix, cursor, options) {
 	const path = `/db?prefix=${escapeKey(prefix)}&cursor=${encodeURIComponent(cursor)}`
-	const timeout = cursor ? Math.max(nodes.timeout, minStepTimeout) : nodes.timeout
+	const timeout = cursor ? stepTimeout(nodes) : nodes.timeout
 	const { json: step, node } = await nodes.send({ method: "DELETE", path, isPrefixDelete: true, timeout, ...options })
 	// Other JSON must not pass for the last response.
 	if (Number.isInteger(step?.deleted) && (cursor || step.cursor)) return step
 	throw new TableError(`DELETE /db at ${node}: the response is from a proxy, not from a node`)
 }
+
+/** @param {Nodes} nodes */
+const stepTimeout = ({ timeout }) => Math.max(timeout, minStepTimeout)
 
 /** @param {TableError} error */
 const reasonOf = ({ message }) => message.replace(mayHaveTakenEffect, "")

@@ -202,6 +202,35 @@ test("fetch leaves a dead HTTP/2 connection, but not a slow request, if a wrappe
 	assert.deepEqual(await slow, ["slow", "slow"])
 })
 
+test("fetch keeps an HTTP/2 connection whose ping waits behind a slow upload", { timeout: 120_000 }, async t => {
+	const trusted = tls.getCACertificates()
+	tls.setDefaultCACertificates([readFileSync(file("ca.crt"), "utf8")])
+	t.after(() => tls.setDefaultCACertificates(trusted))
+	const options = { cert: readFileSync(file("client.crt")), key: readFileSync(file("client.key")) }
+	const proxy = http2.createSecureServer(options, (request, response) => request.resume().on("end", () => response.end()))
+	const links = []
+	const relay = net.createServer(inner => {
+		const outer = net.connect(proxy.address().port, "127.0.0.1")
+		links.push([inner.on("error", () => {}), outer.on("error", () => {})])
+		inner.pipe(outer).pipe(inner)
+	})
+	t.after(() => [proxy.close(), relay.close(), links.flat().forEach(socket => socket.destroy())])
+	await Promise.all([proxy, relay].map(server => once(server.listen(0, "127.0.0.1"), "listening")))
+	const node = `https://localhost:${relay.address().port}`
+	const { fetch } = globalThis
+	t.mock.method(globalThis, "fetch", (url, init) => fetch(url, { ...init }))
+	const send = (method, body) => sendByFetch(node, { method, path: "/", headers: { Prefer: "handling=lenient" }, body, mayResend: true }, {})
+	await (await send("GET")).read()
+
+	const [[inner, outer]] = links
+	inner.unpipe()
+	const body = new Uint8Array(2 << 20)
+	const replies = Promise.all([fetch(node, { method: "POST", body }), send("GET"), send("POST", body), sleep(8).then(() => void inner.pipe(outer))])
+
+	assert.deepEqual((await replies).map(reply => reply?.status), [200, 200, 200, undefined])
+	assert.equal(links.length, 1)
+})
+
 test("fetch keeps a wrapper's own dispatcher", async t => {
 	const own = { dispatch: t.mock.fn(() => assert.fail("own")) }
 	const { fetch } = globalThis
