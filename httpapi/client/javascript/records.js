@@ -1,6 +1,8 @@
 // What callers get back, and the operations that they pass in.
 
-/** @import { TableError } from "./errors.js" */
+import { exportedOf } from "./lines.js"
+
+/** @import { ConditionFailed, TableError } from "./errors.js" */
 
 /** A key and what it holds. */
 export class Record {
@@ -30,6 +32,14 @@ export class Record {
 	 */
 	get modified() {
 		return new Date(this.version / 1000 || NaN)
+	}
+
+	/**
+	 * Makes JSON.stringify write the record as a line of dht export, which dht import reads. The version becomes the text `etag`.
+	 * @returns {{key?: string, key64?: string, value?: string, value64?: string, etag?: string, type?: string, ttl?: number, modified?: string}}
+	 */
+	toJSON() {
+		return exportedOf(this)
 	}
 }
 
@@ -73,7 +83,7 @@ export class Record {
 /**
  * @typedef {object} LockOptions
  * @property {Duration} [ttl] If this program dies, the lock expires after this time. It is 30 s by default.
- * @property {Duration} [wait] If it takes longer to get the lock, you get ConditionFailed. By default there is no limit.
+ * @property {Duration} [wait] If it takes longer to get the lock, you get LockBusy. By default there is no limit.
  * @property {string | Uint8Array} [value] What lockHolder returns meanwhile, such as a leader's address. Keep it well below 64 KiB.
  * @property {AbortSignal} [signal] It ends only the wait for the lock.
  */
@@ -123,6 +133,36 @@ export class Record {
  */
 
 /** @typedef {Record | number | bigint | boolean | null | TableError} Result */
+
+/**
+ * The result of an operation that has succeeded. As with Table.add, a sum is typed as a bigint only if `by` is one.
+ * @template {Op} O
+ * @typedef {O extends unknown ? {
+ *     get: Record | null, put: number, delete: boolean, check: boolean,
+ *     add: "by" extends keyof O ? (O["by"] extends number | undefined ? number : number | bigint) : number,
+ * }[O["op"]] : never} ResultOf
+ */
+
+/**
+ * What Table.atomic returns for a list of operations.
+ * @template {readonly Op[]} Ops
+ * @typedef {{-readonly [I in keyof Ops]: ResultOf<Ops[I]>}} AtomicResults
+ */
+
+/**
+ * What Table.batch returns for a list of operations. Only a get without a condition cannot fail one.
+ * @template {readonly Op[]} Ops
+ * @typedef {{
+ *     -readonly [I in keyof Ops]: Op extends Ops[I] ? Result
+ *         : ResultOf<Ops[I]> | (Ops[I] extends {op: "get", key: string, version?: undefined, absent?: false} ? never : ConditionFailed)
+ * }} BatchResults
+ */
+
+/**
+ * A list of operations without misspelt fields, which TypeScript would otherwise accept in an argument whose type it infers.
+ * @template {readonly Op[]} Ops
+ * @typedef {Ops extends {[I in keyof Ops]: {[Field in Exclude<keyof Ops[I], keyof Op>]: never}} ? Ops : never} OpList
+ */
 
 /**
  * What the function of Table.update returns: new values by key, of which null deletes the key, or operations.
