@@ -41,6 +41,8 @@ type Bootstrap struct {
 	// PrepareRejoin.
 	Version partition.RingVersion `json:"version,omitempty"`
 	Node    partition.NodeID      `json:"node,omitempty"`
+	// Removed is true if the former cluster had removed this node, which may therefore have keys that the cluster lost.
+	Removed bool `json:"removed,omitempty"`
 	// Reset lists the partitions that had restarted empty at Version, since this node last wrote to their replicas.
 	Reset []partition.ID `json:"reset,omitempty"`
 	// HalfMerged is set if the node left a cluster before it had finished merging its keys. That cluster may have any

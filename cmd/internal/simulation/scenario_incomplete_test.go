@@ -184,3 +184,51 @@ func TestSurvivorDoesNotMakeUnrelatedClusterWait(t *testing.T) {
 		c.putAll("other", all, "new")
 	})
 }
+
+func TestDeletePrefixWaitsForReturningNodeWithKeysThatClusterHasLost(t *testing.T) {
+	t.Parallel()
+	forget := func(c *cluster, name string, others ...string) (heal func()) {
+		heal = c.cutOff(name, others...)
+		report, err := c.forget("a", name, true)
+		if err != nil || report.Lost == 0 {
+			c.t.Fatalf("forget %s with its data: %+v, %v", name, report, err)
+		}
+		return heal
+	}
+	for name, depart := range map[string]func(*cluster){
+		"it was forgotten": func(c *cluster) {
+			forget(c, "d", abc...)()
+			c.awaitNotReady("d", "removed")
+			c.leave("d")
+		},
+		"it left before the loss": func(c *cluster) {
+			c.leave("d")
+			c.awaitVoters(abc)
+			forget(c, "b", "a", "c")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runSim(t, func(c *cluster) {
+				c.replicas = 1
+				c.startCluster("a", "b", "c", "d")
+				user := c.goClient("a")
+				defer user.Close()
+				c.putMany(user, numbered("t/", 1000))
+				depart(c)
+
+				c.net.slow(20 * time.Millisecond)
+				joined := background(c, func() admin.JoinReport { return c.join("d", "a") })
+				_, err := c.node("a").Membership().Raft.WaitFor(c.ctx, func(m *partition.Map) bool {
+					return slices.ContainsFunc(m.Peers, func(p partition.Peer) bool { return p.Importing })
+				})
+				harness.Must(t, err)
+				c.deletePrefix(user, "t/")
+
+				if report := <-joined; report.Imported == 0 {
+					t.Errorf("got %+v, want some keys imported", report)
+				}
+				harness.Must(t, c.checkCount(user, "t/", 0))
+			})
+		})
+	}
+}

@@ -100,3 +100,37 @@ func TestImportThatFillsClusterEndsWithSpaceOrWithoutJoiner(t *testing.T) {
 		})
 	}
 }
+
+// The node cannot know beforehand that it has nothing to import, so the cluster must wait for it, but not refuse it.
+func TestForgottenNodeRejoinsFullClusterThatHasLostNothing(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		disks := c.startSizedCluster()
+		c.startSized("d", testDisk)
+		c.putAll("a", c.keyOfEach(), "v")
+		heal := c.cutOff("d", abc...)
+		_, err := c.forget("a", "d", false)
+		harness.Must(t, err)
+		c.awaitDone(abc)
+		for _, d := range disks {
+			d.leaveFree(testReserve / 2)
+		}
+		c.awaitStatus("a, b, c are full")
+		heal()
+		c.awaitNotReady("d", "removed")
+		c.leave("d")
+
+		ctx, cancel := timeout(10 * time.Second)
+		defer cancel()
+		c.net.slow(5 * time.Millisecond)
+		c.tasks.Go(func() { _, _ = c.node("d").Join(ctx, []admin.Contact{{Address: "a:1"}}) }) // it waits for space for all replicas
+		for _, isAwaited := range []bool{true, false} {
+			_, err := c.node("a").Membership().Raft.WaitFor(ctx, func(m *partition.Map) bool {
+				return len(m.Peers) == 4 && (m.CheckImported(0) != nil) == isAwaited
+			})
+			if err != nil {
+				t.Fatalf("got %v, want d to be a peer whose import is awaited: %v", err, isAwaited)
+			}
+		}
+	})
+}
