@@ -34,7 +34,8 @@ const (
 
 var (
 	errPollDrained     = fmt.Errorf("%w: this node is shutting down: send the long poll to another node", partition.ErrUnavailable)
-	errNoWaitingSocket = fmt.Errorf("%w: this node's open file limit allows no more long polls or watches", partition.ErrUnavailable)
+	errNoWaitingSocket = fmt.Errorf("%w: this node's open file limit allows no more long polls or watches; %s",
+		partition.ErrUnavailable, LimitRemedy("waiting_files"))
 )
 
 // writeWait returns the key state that a conditional write waits for, or nil if the write cannot wait. Only IfAbsent
@@ -66,7 +67,7 @@ func (k *Key) longPoll(
 
 	cost := int64(max(minPollBytes, valueBytes+poll.RequestBytes))
 	if !s.polls.TryAcquire(cost) {
-		return fmt.Errorf("%w: this node has reached its limit of long polls", partition.ErrUnavailable)
+		return fmt.Errorf("%w: this node has reached its limit of long polls; %s", partition.ErrUnavailable, LimitRemedy("long_polls"))
 	}
 	defer s.polls.Release(cost)
 	if !s.waitingSockets.TryAcquire(1) {

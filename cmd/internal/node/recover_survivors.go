@@ -43,11 +43,10 @@ func (r *recoveryPlan) findSurvivors(ctx context.Context, mbr *member.Member) []
 	return survivors
 }
 
-// describeSplit says how to merge the clusters that m's recovery has created, and is empty if there is no other. It takes up
-// to joinrpc.InfoTimeout.
-func describeSplit(ctx context.Context, mbr *member.Member, m *partition.Map) remedy.Advice {
+// describeSplit looks for the survivors of m's recovery that are outside this cluster. It takes up to joinrpc.InfoTimeout.
+func describeSplit(ctx context.Context, mbr *member.Member, m *partition.Map) (split diagnosis.Split) {
 	if m.Recovery == nil || failpoint.On(failpoint.JoinRecovering) {
-		return remedy.Advice{}
+		return split
 	}
 
 	outside := slices.DeleteFunc(slices.Clone(m.Recovery.Survivors), func(address string) bool {
@@ -56,11 +55,15 @@ func describeSplit(ctx context.Context, mbr *member.Member, m *partition.Map) re
 	clusters := []diagnosis.Recovered{{ID: m.Cluster, Peers: m.Peers, IsWaiting: m.Recovery.IsWaiting()}}
 	results := mbr.JoinRPC.InfoAll(ctx, outside, joinrpc.Request{})
 	for _, address := range outside {
-		if res := results[address]; res.Err == nil && res.Info.Cluster != m.Cluster && res.Info.RecoveredFrom == m.Recovery.From {
+		switch res := results[address]; {
+		case res.Info == nil:
+			split.Silent = append(split.Silent, address)
+		case res.Err == nil && res.Info.Cluster != m.Cluster && res.Info.RecoveredFrom == m.Recovery.From:
 			clusters = append(clusters, diagnosis.Recovered{ID: res.Info.Cluster, Peers: res.Info.Peers, IsWaiting: res.Info.AwaitsSurvivors})
 		}
 	}
-	return diagnosis.DescribeSplit(clusters, m.Recovery.Survivors)
+	split.NextJoin = diagnosis.DescribeSplit(clusters, m.Recovery.Survivors)
+	return split
 }
 
 // addUnlessRecovering is like pollResult.addCandidate, but keeps a node that is neither a survivor nor a member out of a

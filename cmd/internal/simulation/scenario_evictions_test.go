@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -32,5 +33,35 @@ func TestStatusWarnsAndStaysHealthyWhileAnotherNodeEvictsConnections(t *testing.
 		if notes := fmt.Sprint(c.status("a").Notes); strings.Contains(notes, warning) {
 			t.Errorf("the status still warns after the evictions have ended: %s", notes)
 		}
+	})
+}
+
+func TestStatusAndLogNameLimitThatKeepsRefusing(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		var log logBuffer
+		c.start("a")
+		c.start("b", func(cfg *Config) {
+			cfg.Limits.Waiting = 1
+			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		})
+		c.join("b", "a")
+		defer c.connect("b").send("GET /db/k", "Prefer: wait=600").Close()
+		time.Sleep(time.Second)
+
+		const warning = "b keeps refusing requests, because it has reached its limit on long_polls, which is 1; use nodes with more memory"
+		for _, phase := range []struct {
+			requests  int
+			pause     time.Duration
+			wantsNote bool
+		}{{20, 100 * time.Millisecond, false}, {2, 40 * time.Second, false}, {7, 3 * time.Second, true}, {1, 40 * time.Second, false}} {
+			for range phase.requests {
+				expectWords(t, describe(c.client("b").Do("GET", "/db/k", nil, "Prefer", "wait=60")), "503 ", "more memory")
+				time.Sleep(phase.pause)
+			}
+			if s := c.status("a"); strings.Contains(fmt.Sprint(s.Notes), warning) != phase.wantsNote || s.Health != status.Healthy {
+				t.Errorf("after %+v: got the health %s and the notes %q", phase, s.Health, s.Notes)
+			}
+		}
+		log.expect(t, "WARN", "keeps refusing requests", "limit=long_polls size=1")
 	})
 }

@@ -120,9 +120,16 @@ func TestRecoverDirectoryKeepsData(t *testing.T) {
 			t.Fatalf("kept %d partitions, %v", kept, err)
 		}
 
-		c.start("a", disk)
+		var lines logBuffer
+		c.start("a", disk, func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&lines, nil)) })
 		c.expectOnly("a", nil, append(all, "absent")) // the node cannot tell a missing key from a missing replica
+		expectWords(t, describe(c.client("a").Do("GET", "/", nil)), "503 ", "dht raft recover --lose-data")
+		expectWords(t, c.status("a").Summary, "no key can be read or written")
+		c.send("a", "GET", "/readyz", "")
+		lines.expect(t, "WARN", "refuses all keys", "dht raft recover --lose-data")
+
 		c.acceptLoss("a")
+		c.send("a", "GET", "/", "")
 		c.expectAll(all, "v", "a")
 		c.put("a", "later", "v")
 		all = append(all, "later")

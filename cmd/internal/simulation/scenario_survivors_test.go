@@ -1,7 +1,9 @@
 package simulation
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -94,6 +96,26 @@ func TestRecoveredClustersAreDegradedUntilTheyHaveMerged(t *testing.T) {
 		c.expectAll(all, "v", "d")
 		if left := c.node("d").Ring().Recovery.Survivors; left != nil {
 			t.Errorf("the merged cluster still looks for survivors at %s, want none", left)
+		}
+	})
+}
+
+func TestStatusAdvisesHowToStopLookingForDiscardedSurvivor(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		names := []string{"a", "b", "c", "d", "e"}
+		c.replicas = len(names)
+		c.startCluster(names...)
+		c.awaitOneMap(names)
+		c.awaitVoters(names)
+		c.kill("c", "d", "e")
+		c.awaitQuorumLoss("a")
+		c.recover("a", 0)
+		c.kill("b")
+		expectWords(t, c.status("a").Notes, "a survivor at b:1", "dht raft recover --lose-data")
+
+		c.acceptLoss("a")
+		if notes := c.status("a").Notes; strings.Contains(fmt.Sprint(notes), "survivor") {
+			t.Errorf("got the notes %q after following their advice, want none about a survivor", notes)
 		}
 	})
 }

@@ -2,8 +2,11 @@ package diagnosis
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"pipelinedht/cmd/internal/status"
+	"pipelinedht/partition/kv"
 )
 
 // noteEvictions adds a note for each node that keeps evicting connections that are still in use.
@@ -27,5 +30,18 @@ func (s *evaluation) noteEvictions() {
 		}
 		s.Notes = append(s.Notes, fmt.Sprintf("%s keeps closing connections that clients still use, because it has reached its limit of %d; %s",
 			node.Name, node.Evicting.Limit, remedy))
+	}
+}
+
+// noteRefusals adds a note for each limit at which a node keeps refusing requests.
+func (s *evaluation) noteRefusals() {
+	for _, node := range s.Nodes {
+		if !node.Responsive {
+			continue
+		}
+		for _, limit := range slices.Sorted(maps.Keys(node.Refusing)) {
+			s.Notes = append(s.Notes, fmt.Sprintf("%s keeps refusing requests, because it has reached its limit on %s, which is %d; %s",
+				node.Name, limit, node.Refusing[limit], kv.LimitRemedy(limit)))
+		}
 	}
 }

@@ -11,6 +11,9 @@ import (
 // the cluster cannot call any key missing.
 const importSummary = "listings, backups and requests for missing keys wait or fail"
 
+// LacksAll reports whether a recovered cluster still waits for every partition, as after an offline recovery. r may be nil.
+func LacksAll(r *partition.Recovery) bool { return r.IsWaiting() && len(r.Lacking) == r.Partitions }
+
 // DescribeLacking says which partitions a recovered cluster still waits for, and how to end the wait.
 func DescribeLacking(r *partition.Recovery) remedy.Advice {
 	return remedy.Advisef("this cluster was recovered, and no survivor has brought an in-sync replica of %s; %s; "+
@@ -21,8 +24,8 @@ func DescribeLacking(r *partition.Recovery) remedy.Advice {
 
 // reportIncomplete says why the cluster refuses keys that a survivor or a joiner may still bring.
 func (s *evaluation) reportIncomplete(m *partition.Map) {
-	if s.split.Text != "" { // a survivor is running, so do not offer to accept the loss
-		s.addReason("%s", s.split)
+	if s.split.NextJoin.Text != "" { // a survivor is running, so do not offer to accept the loss
+		s.addReason("%s", s.split.NextJoin)
 	} else if s.awaitsSurvivors {
 		s.addReason("%s", DescribeLacking(m.Recovery))
 	}

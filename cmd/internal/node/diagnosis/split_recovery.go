@@ -2,7 +2,9 @@ package diagnosis
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 
 	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/remedy"
@@ -16,6 +18,23 @@ type Recovered struct {
 	ID        partition.ClusterID
 	Peers     []partition.Peer
 	IsWaiting bool // see partition.Recovery.IsWaiting
+}
+
+// Split describes the survivors of a recovery that have not joined the adviser's cluster.
+type Split struct {
+	NextJoin remedy.Advice // see DescribeSplit
+	Silent   []string      // the addresses of the survivors that do not respond
+}
+
+// noteSilentSurvivors says how to stop looking for a survivor that was shut down. While partitions are lacking, or other
+// survivors have yet to join, reportIncomplete gives the advice.
+func (s *evaluation) noteSilentSurvivors() {
+	if len(s.split.Silent) == 0 || s.awaitsSurvivors || s.split.NextJoin.Text != "" {
+		return
+	}
+	s.Notes = append(s.Notes, fmt.Sprintf("this cluster was recovered, and each status still looks for a survivor at %s, which does not respond; "+
+		"start that node and join it to this cluster, or if you have shut it down for good, run: %s",
+		strings.Join(s.split.Silent, " and "), remedy.AcceptLoss.Command()))
 }
 
 // DescribeSplit advises the next join that merges the clusters of one recovery. clusters[0] is the adviser's own, and the result
