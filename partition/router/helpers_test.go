@@ -35,7 +35,8 @@ type sentRequest struct {
 	op   partition.Op // of a write
 	key  string       // of a read
 
-	isSparing bool // of a batch
+	isSparing  bool           // of a batch
+	partitions []partition.ID // of a step of a delete by prefix
 }
 
 func (s *scriptedNet) Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
@@ -66,6 +67,8 @@ func (s *scriptedNet) next(to partition.NodeID, lane partition.Lane, body []byte
 		c.key = string(req.Key)
 	case *rpc.Batch:
 		c.isSparing = req.IsSparing
+	case *rpc.DeleteStep:
+		c.partitions = req.Partitions
 	}
 	s.sent = append(s.sent, c)
 	return s.replies[min(len(s.sent), len(s.replies))-1], nil

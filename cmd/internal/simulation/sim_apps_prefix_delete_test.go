@@ -3,12 +3,14 @@ package simulation
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"pipelinedht/httpapi/client"
+	"pipelinedht/partition/txn"
 )
 
-// deletePrefixes repeatedly fills a folder, deletes it, and writes half of its keys again. Then a request of an earlier,
+// deletePrefixes repeatedly fills a folder, deletes it, and writes its first keys again. Then a request of an earlier,
 // abandoned delete arrives. Exactly the keys that were written again must remain.
 func (a *apps) deletePrefixes() {
 	if !a.world.restores {
@@ -41,18 +43,25 @@ func (a *apps) deleteAndRefill(c *client.Client, prefix string, r *rand.Rand) er
 		for _, key := range keys {
 			puts = append(puts, client.OpPut(key, []byte(value), client.PutOptions{}))
 		}
-		_, err := c.Atomic(ctx, puts)
-		return err
+		for part := range slices.Chunk(puts, txn.MaxLines) { // unlike a batch, a transaction is never applied twice
+			if _, err := c.Atomic(ctx, part); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
 
 	keys := numbered(prefix, 8)
+	if r.IntN(4) == 0 {
+		keys = a.load.c.crowdedKeys(prefix)
+	}
 	if err := put(keys, "old"); err != nil {
 		return err
 	}
 	if _, err := c.DeletePrefix(a.withHeldRequest(ctx, 1+r.Int32N(6)), prefix, nil); err != nil {
 		return err
 	}
-	for _, key := range keys[4:] {
+	for _, key := range keys[len(keys)-4:] {
 		a.assertFinalValue(key, "", "deleted by its prefix")
 	}
 
