@@ -232,7 +232,6 @@ func TestSlowOnChangeGetsAllChangedKeysAndDelaysNoRead(t *testing.T) {
 			time.Sleep(10 * time.Minute)
 			if len(keys) > 1 {
 				cache.Close()
-				close(calls)
 			}
 		}})
 
@@ -240,9 +239,11 @@ func TestSlowOnChangeGetsAllChangedKeysAndDelaysNoRead(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		expectCached(t, cache, "new", true)
 
+		time.Sleep(20 * time.Minute)
+		expectCached(t, cache, "stale", false)
 		var got []string
-		for keys := range calls {
-			got = append(got, keys)
+		for len(calls) > 0 {
+			got = append(got, <-calls)
 		}
 		if want := []string{"[p/b]", "[p/a p/c]"}; !slices.Equal(got, want) {
 			t.Errorf("got the calls %q, want %q", got, want)
