@@ -20,6 +20,12 @@ const (
 	followedPrefix = "flags/"
 	// permanentKey exists throughout a cluster's life, so a follower that lacks it shows another cluster's keys.
 	permanentKey = followedPrefix + "permanent"
+
+	// maxStale is the limit of the tests' caches.
+	maxStale = time.Second
+	// maxCacheAge is how long a cache may return old values. It allows 45 s for noticing an outage, and 10 s for the report to
+	// reach the test on a busy machine.
+	maxCacheAge = maxStale + 55*time.Second
 )
 
 // follower is what a program knows from one watch. It checks the rules that hold at every moment (P26).
@@ -27,6 +33,8 @@ type follower struct {
 	name     string
 	isDirect bool // it has the nodes' addresses, and not the balancer's
 	isText   bool // it reads dht watch, which prints neither resets nor checkpoints
+	isCache  bool // it keeps reading a cache, and counts as told while the reads fail
+	mayReset bool // it may move to a node of an older release, which resets it
 
 	mu         sync.Mutex
 	state      map[string]string
@@ -34,6 +42,7 @@ type follower struct {
 	stale      map[string]bool // the keys that have not come again since a reset
 	isComplete bool            // state has all keys
 	isWaiting  bool            // the program has been told that the watch is not current
+	waits      int             // how often it has been told
 	resets     int
 	due        map[string]string // if not nil, the state that the follower must have whenever it becomes current
 	lastText   string            // the last message on standard error
@@ -42,7 +51,7 @@ type follower struct {
 	log        []string
 }
 
-// trackLine is a result of a driver's call "track".
+// trackLine is a result of a driver's call "track" or "cache".
 type trackLine struct {
 	Kind       string // state, wait, current, or that of an event
 	Key, Value string
@@ -53,11 +62,20 @@ type trackLine struct {
 // startFollower runs a client's follow, or its watch if events is set.
 func startFollower(t *testing.T, d *driver, addresses []string, events bool) *follower {
 	t.Helper()
-	f := &follower{
-		name: fmt.Sprintf("%s at %v (events: %v)", d.language, addresses, events), isText: d.language == "cli",
-		state: make(map[string]string), partitions: make(map[string]int), stale: make(map[string]bool),
-	}
-	c := d.start(t, target{Nodes: addresses}, "track", args{"prefix": followedPrefix, "events": events})
+	f := &follower{name: fmt.Sprintf("%s at %v (events: %v)", d.language, addresses, events), isText: d.language == "cli"}
+	return f.listen(t, d.start(t, target{Nodes: addresses}, "track", args{"prefix": followedPrefix, "events": events}))
+}
+
+// startCache opens a client's cache, and keeps reading it.
+func startCache(t *testing.T, d *driver, addresses []string) *follower {
+	t.Helper()
+	f := &follower{name: fmt.Sprintf("the cache of %s at %v", d.language, addresses), isCache: true}
+	return f.listen(t, d.start(t, target{Nodes: addresses}, "cache", args{"prefix": followedPrefix, "maxStale": maxStale.Seconds()}))
+}
+
+// listen passes the results of a call to f until the test ends, and returns f.
+func (f *follower) listen(t *testing.T, c *call) *follower {
+	f.state, f.partitions, f.stale = make(map[string]string), make(map[string]int), make(map[string]bool)
 	go func() {
 		for {
 			select {
@@ -150,6 +168,9 @@ func (f *follower) changeStatus(isWaiting bool) error {
 		return errors.New("its callbacks do not alternate")
 	}
 	f.isWaiting = isWaiting
+	if isWaiting {
+		f.waits++
+	}
 	if !isWaiting && f.due != nil && !maps.Equal(f.state, f.due) {
 		return fmt.Errorf("it claims to be current with %v, want %v", f.state, f.due)
 	}
@@ -209,7 +230,26 @@ func (f *follower) checkCurrent(want map[string]string) error {
 	return nil
 }
 
+// limitAge takes the result of a check that should have passed from the given time on. It makes a failure final if a cache
+// has returned values for too long since then.
+func (f *follower) limitAge(err error, since time.Time) error {
+	if age := time.Since(since); err != nil && f.isCache && !f.isWaiting && age > maxCacheAge {
+		return harness.Permanent(fmt.Errorf("its reads still succeed after %v: %w", age.Round(time.Second), err))
+	}
+	return err
+}
+
+func (f *follower) checkNeverFailed() error {
+	if f.waits > 1 { // the first wait is for the loading
+		return harness.Permanent(errors.New("a read has failed"))
+	}
+	return f.checkCurrent(map[string]string{permanentKey: "on"})
+}
+
 func (f *follower) checkEndedByOtherCluster() error {
+	if f.isCache { // its program sees only that the reads fail
+		return f.checkTold()
+	}
 	if !strings.Contains(f.end, "code wrong_cluster") && !(f.isText && strings.Contains(f.end, "another cluster")) {
 		return errors.New("it still runs")
 	}

@@ -45,6 +45,31 @@ async function* track(table, prefix, events, report) {
 	}
 }
 
+/**
+ * Keeps reading a cache, and yields like track: it waits while it is loading or its reads fail.
+ * @param {import("pipelinedht").Table} table
+ * @param {string} prefix
+ * @param {number} maxStale
+ */
+async function* pollCache(table, prefix, maxStale) {
+	yield { kind: "wait" }
+	const cache = await table.cache(prefix, { maxStale })
+	let last = "" // empty while reads fail
+	for (;;) {
+		try {
+			const state = Object.fromEntries([...cache].map(([key, record]) => [key, record.text]))
+			if (JSON.stringify(state) !== last) yield { kind: "state", state }
+			if (!last) yield { kind: "current" }
+			last = JSON.stringify(state)
+		} catch (error) {
+			if (error.name !== "Stale") throw error
+			if (last) yield { kind: "wait", value: error.message }
+			last = ""
+		}
+		await new Promise(resolve => setTimeout(resolve, 100))
+	}
+}
+
 async function* run(table, id, call, args, tell) {
 	const { key, value, by, ttl, prefix, seen, operations, ...options } = args
 	const { signal } = waits[id] = new AbortController()
@@ -88,6 +113,7 @@ async function* run(table, id, call, args, tell) {
 	} else if (call === "watch") {
 		for await (const event of table.watch(prefix, options)) yield `${event.kind}:${event.key}${event.id}:${event.record?.text ?? ""}`
 	} else if (call === "track") yield* track(table, prefix, options.events, value => tell({ id, value }))
+	else if (call === "cache") yield* pollCache(table, prefix, options.maxStale)
 	else if (call === "lock") {
 		await table.lock(key, lock => new Promise(unlock => {
 			locks[id] = { lock, unlock }

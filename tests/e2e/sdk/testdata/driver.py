@@ -9,9 +9,11 @@ import asyncio
 import concurrent.futures
 import inspect
 import json
+import logging
 import sys
 import threading
 import time
+from collections.abc import Iterator
 
 import dht
 
@@ -65,7 +67,7 @@ def operation(op, **fields):
 
 def renamed(args):
     names = {"mediaType": "media_type", "retryAllWrites": "retry_all_writes",
-             "idempotencyKey": "idempotency_key"}
+             "idempotencyKey": "idempotency_key", "maxStale": "max_stale"}
     return {names.get(name, name): value for name, value in args.items()}
 
 
@@ -100,6 +102,28 @@ def track(table, id, prefix, events):
     for event in table.watch(prefix, **status):
         value = event.record and event.record.text
         yield {"kind": event.kind, "key": event.key, "value": value, "partition": event.partition}
+
+
+def poll_cache(table: dht.Table, prefix: str, max_stale: float) -> Iterator[dict[str, object]]:
+    """Keeps reading a cache, and yields like track: it waits while it is loading or its reads fail."""
+    logging.getLogger("dht").setLevel(logging.CRITICAL)
+    yield {"kind": "wait"}
+    cache = table.cache(prefix, max_stale=max_stale)
+    last = None  # None while reads fail
+    while True:
+        try:
+            state = {key: value.decode() for key, value in cache.copy().items()}
+        except dht.Stale as error:
+            if last is not None:
+                yield {"kind": "wait", "value": str(error)}
+            last = None
+        else:
+            if state != last:
+                yield {"kind": "state", "state": state}
+            if last is None:
+                yield {"kind": "current"}
+            last = state
+        time.sleep(0.1)
 
 
 def run(table, id, call, args):
@@ -153,6 +177,8 @@ def run(table, id, call, args):
             yield f"{event.kind}:{event.key}{event.id}:{event.record.text if event.record else ''}"
     elif call == "track":
         yield from track(table, id, **args)
+    elif call == "cache":
+        yield from poll_cache(table, **args)
     elif call == "lock":
         with table.lock(**args) as lock:
             locks[id] = lock, threading.Event()
