@@ -5,6 +5,7 @@ package sdk_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -95,5 +96,24 @@ func TestGoCallsToOnlyAddressOutlastRestart(t *testing.T) {
 
 	if sum, _, err := c.Add(t.Context(), "k", 0, client.AddOptions{}); sum != adds.Load()+1 || err != nil {
 		t.Errorf("got the sum %d, %v, want %d", sum, err, adds.Load()+1)
+	}
+}
+
+func TestGoErrorsHaveCounterOfRealNode(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	must(t, n.Put("k", "7"))
+	c := client.New(n.Address())
+	defer c.Close()
+
+	bound := client.AddOptions{Max: new(int64(7))}
+	ops := []client.Op{client.OpGet("other"), client.OpAdd("k", 1, bound)}
+	_, addErr := c.Increment(t.Context(), "k", 1, bound)
+	_, batchErr := c.BatchAll(t.Context(), ops)
+	_, atomicErr := c.Atomic(t.Context(), ops)
+	for name, err := range map[string]error{"add": addErr, "batch": batchErr, "transaction": atomicErr} {
+		if e, ok := errors.AsType[*client.Error](err); !ok || e.Counter != 7 {
+			t.Errorf("%s: got %#v, want the Counter 7", name, err)
+		}
 	}
 }
