@@ -54,7 +54,7 @@ func TestRaceDirectivesDirectlyPrecedeTests(t *testing.T) {
 func TestMakeTestSkipsNoTests(t *testing.T) {
 	t.Parallel()
 	skips := regexp.MustCompile(`\b[tf]\.Skip(f|Now)?\(|harness\.NeedPermission\(`)
-	hasOtherTarget := regexp.MustCompile(`^//go:build (e2e|soak|failpoints|rehearsal|bench)\b`)
+	hasOtherTarget := regexp.MustCompile(`^//go:build (e2e|soak|failpoints|bench)\b`)
 	for name, text := range readSources(t) {
 		runsInMakeTest := strings.HasSuffix(name, "_test.go") && !hasOtherTarget.MatchString(text)
 		isFake := name == "tests/harness/need_test.go" || strings.Contains(text, "t *rapid.T") // rapid's Skip discards an input
