@@ -2,8 +2,8 @@
 
 // Package cluster_test tests joins, leaves, failovers, crashes and the loss of a quorum with real nodes.
 //
-// Faults that must hit an exact step, such as a kill during a join, are tested in cmd/internal/simulation.
-// tests/chaos combines faults at random.
+// A test belongs here only if it needs real signals, files or sockets, or checks what a command or route reports. All
+// other scenarios are in cmd/internal/simulation, and tests/chaos combines faults at random.
 package cluster_test
 
 import (
