@@ -37,7 +37,7 @@ def attempt(table, job):
             if text is not None:  # Otherwise another worker has just done it.
                 print(text.decode(), flush=True)
                 table.delete(job)
-    except dht.ConditionFailed:
+    except dht.LockBusy:
         pass  # Another worker does it.
     except (dht.Unknown, dht.LockLost):
         pass  # If it is still in the queue, a worker does it again.

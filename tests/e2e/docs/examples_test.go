@@ -19,15 +19,12 @@ const quickStart = "docs/quickstart.md"
 
 // runnable reports whether the tests run a block. Commands that need a reader's own machines are "sh".
 func runnable(b harness.CodeBlock) bool {
-	if b.Language == "python" && needsPythonPackage.MatchString(b.Text) {
-		return false
-	}
-	return slices.Contains([]string{"console", "python", "js", "go"}, b.Language)
+	return slices.Contains([]string{"console", "python", "js", "go"}, b.Language) && !needsProject.MatchString(b.Text)
 }
 
-// needsPythonPackage matches the examples that need more than the file dht.py. Tests in tests/e2e/sdk and tests/e2e/deploy
-// run them.
-var needsPythonPackage = regexp.MustCompile(`opentelemetry|import pytest|dht\.testing`)
+// needsProject matches the examples for tracing and for tests, which need a project with installed packages. Tests in
+// tests/e2e/sdk and tests/e2e/deploy run them.
+var needsProject = regexp.MustCompile(`opentelemetry|dht\.testing|pipelinedht/testing|embeddedtest`)
 
 // TestManualExamplesRun follows each page from top to bottom, with only the ports changed.
 func TestManualExamplesRun(t *testing.T) {
