@@ -18,6 +18,15 @@ function tsc(line) {
 tsc(`--strict --checkJs --declaration --emitDeclarationOnly ${source}/dht.js`)
 for (const name of ["express.d.ts", "testing.d.ts"]) copyFileSync(`${source}/${name}`, `build/${name}`)
 
+// tsc drops the comments of overloaded methods, so editors would not show their advice on retries. Each overload gets the text
+// of its method's first comment, up to the first tag.
+const tableParagraphs = readFileSync(`${source}/table.js`, "utf8").split(/\r?\n\r?\n/)
+writeFileSync("build/table.d.ts", readFileSync("build/table.d.ts", "utf8").replace(/^ +(atomic|batch)(?=[<(])/gm, (start, name) => {
+	const method = tableParagraphs.find(paragraph => paragraph.includes(`\tasync ${name}(`))
+	if (!method) throw new Error(`table.js has no method ${name}`)
+	return `${method.split("* @")[0]}*/\n${start}`
+}))
+
 // A check of these would need the types of Node and Express.
 tsc(`--allowJs --noCheck --module commonjs --esModuleInterop ${source}/node.js ${source}/express.js ${source}/testing.js`)
 writeFileSync("build/package.json", JSON.stringify({ type: "commonjs" }))

@@ -90,6 +90,8 @@ func TestClientPackagesInstall(t *testing.T) {
 			p.run("npm", "install", "--prefer-offline", "--no-audit", source)
 			p.run("sh", "-c", `sed 's,"pipelinedht","pipelinedht/node",' app.mts >node.mts`)
 			p.compile("app.mts", "node.mts")
+			// Editors show the comment before each overload.
+			p.expect("4\n", "sh", "-c", `grep -A1 '\*/$' node_modules/pipelinedht/build/table.d.ts | grep -Ec '^ +(atomic|batch)[<(]'`)
 
 			const output = "locked true\nhits 2 keys 3\nAda\nGrace\n"
 			p.expect(output, "node", "app.mjs", n.Address(), name+"/")
