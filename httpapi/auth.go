@@ -34,6 +34,7 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/dht/forget":   {kv.Membership, kv.Membership},
 	"/dht/recover":  {kv.Membership, kv.Membership},
 	"/dht/backup":   {kv.ReadKeys, kv.ReadKeys}, // for the prefix in the query; see kv.Service.Cuts
+	overviewRoute:   {kv.AnyToken, kv.AnyToken}, // its status requires Metrics
 	clockRoute:      {kv.AnyToken, kv.AnyToken},
 	lastBackupRoute: {kv.ReadKeys, kv.ReadKeys}, // DELETE requires Membership; see permissionFor
 	PeerPath:        {kv.Public, kv.Public},     // nodes authenticate each other in the transport
