@@ -8,6 +8,7 @@ function drawActivity() {
 		const note = [perSecond(rate), conflicts && `${perSecond(conflicts)} conflict`, waiting && `${waiting} wait for its lock`]
 		return [readable(name), note.filter(Boolean).join(", "), linkTo(folderOf(name, delimiters()), name)]
 	}))
+	setText(byID("hot-keys").nextSibling, overview?.may_read_all ? "None" : "None among the keys that you may read.")
 	fill("clients", clients.map(({name, address, connections, rate}) =>
 		[name ? `${name}, ${address}` : address, (rate ? `${perSecond(rate)}, ` : "") + count(connections, "connection")]))
 	const slow = (status?.nodes ?? []).filter(node => node.slow_request).map(node => ({node: node.name, ...node.slow_request}))
@@ -27,7 +28,7 @@ function fill(id, rows) {
 	rows.forEach(([text, note, href], i) => {
 		const old = list.children[i]
 		if (old?.firstChild.textContent === text) return setText(old.lastChild, note)
-		const name = href ? element("a", {href}, element("bdi", {}, text)) : element("span", {}, text)
+		const name = href ? element("a", {href, title: text}, element("bdi", {}, text)) : element("span", {}, text)
 		const row = element("li", {}, name, " ", element("small", {}, note))
 		if (old) old.replaceWith(row)
 		else list.append(row)

@@ -21,16 +21,22 @@ function setText(where, text) {
 const sleep = milliseconds => new Promise(resolve => setTimeout(resolve, milliseconds))
 
 /**
- * notify adds a line to the top of the window, for an outcome whose view the user may have left or scrolled away from.
+ * notify adds a line to the bottom of the window, for an outcome whose view the user may have left. The line goes ten seconds
+ * after the user's next click or key, so it waits for a user who is away.
+ * @param {string} subject names a key or a prefix
  * @param {string} text
- * @returns {HTMLElement} the element that has the text
+ * @param {AbortSignal} ofToken the session in which the action began; the user of a later one may not see its keys
  */
-function notify(text) {
-	const words = element("span", {}, text)
-	const line = element("p", {}, words, element("button", {onclick: () => line.remove()}, "Close"))
-	byID("notices").append(line)
-	return words
+function notify(subject, text, ofToken = session.signal) {
+	const words = ofToken === session.signal ? `${subject}: ${text}` : "An action of the previous token has ended. Check its outcome with that token."
+	const line = element("p", {}, element("span", {}, words), element("button", {onclick: () => line.remove()}, "Close"))
+	const earlier = [...byID("outcomes").children].filter(other => other.textContent !== line.textContent)
+	byID("outcomes").replaceChildren(...earlier.slice(-1), line)
+	for (const input of ["pointerdown", "keydown"]) addEventListener(input, () => setTimeout(() => line.remove(), 10_000), {once: true})
 }
+
+// What stays in view while the page scrolls leaves room for the notices.
+new ResizeObserver(() => document.documentElement.style.setProperty("--notices", byID("notices").offsetHeight + "px")).observe(byID("notices"))
 
 // NoAnswer means that a read has got no usable response. Its message is a sentence for the user, without the full stop.
 class NoAnswer extends Error {}
@@ -99,17 +105,21 @@ const newTable = (seconds = timeout) =>
 	new dht.Table(new URL(".", location.origin + location.pathname), {token: sessionStorage.getItem("token") ?? "", timeout: seconds})
 
 // ask reads with the user's token. With a signal, the answer may take any time.
-async function ask(path, {seconds = timeout, signal, headers, method} = {}) {
-	const token = sessionStorage.getItem("token")
-	const request = {
-		method, headers: {...headers, ...token && {Authorization: "Bearer " + token}}, cache: "no-store",
-		signal: AbortSignal.any([session.signal, signal ?? AbortSignal.timeout(seconds * 1000)]),
-	}
-	for (let attempt = 1; ; attempt++) {
-		const response = await answered(fetch(path, request))
-		if (response.status === 401 && token) throw lockOut()
-		if (response.status < 500 || !isFromProxy(response)) return response
-		if (attempt === 3) throw new NoAnswer(await refusal(response)) // the proxy's next node may be alive
+//
+// A proxy's next node may work, so ask repeats a read that fails, or gets no headers within patience milliseconds. It aborts
+// the slow attempt, because a browser has only six connections. The last attempt has the whole time.
+async function ask(path, {seconds = timeout, signal, headers, method, attempts = 3, patience = 2000} = {}) {
+	const token = sessionStorage.getItem("token"), {signal: ofToken} = session
+	const request = {method, headers: {...headers, ...token && {Authorization: "Bearer " + token}}, cache: "no-store"}
+	for (let left = isDirect() ? 1 : attempts; ; left--) {
+		const slow = new AbortController(), timer = left > 1 && !signal && setTimeout(() => slow.abort(), patience), sent = performance.now()
+		request.signal = AbortSignal.any([ofToken, slow.signal, signal ?? AbortSignal.timeout(seconds * 1000)])
+		const response = await answered(fetch(path, request).catch(error => slow.signal.aborted ? null : Promise.reject(error)))
+		clearTimeout(timer)
+		if (response?.status === 401 && token) throw lockOut()
+		if (left > 1 && !(response?.status < 500)) continue
+		if (response.status >= 500 && isFromProxy(response)) throw new NoAnswer(await refusal(response))
+		return Object.assign(response, {latency: performance.now() - sent})
 	}
 }
 
@@ -179,7 +189,8 @@ function lockOut() {
 /** clearPage ends the session, and removes what the page has read in it. An unsaved edit stays. */
 function clearPage() {
 	session.abort()
-	clearStatus()
+	byID("outcomes").replaceChildren()
+	clearOverview()
 	clearKeys()
 }
 
@@ -214,8 +225,9 @@ byID("token").onclick = () => {
 
 // Loading the page again drops all data, also that of requests in flight. The URL can name a key, so it goes too.
 byID("sign-out").onclick = () => {
-	if (!mayDiscardEdit()) return
-	editor.hidden = true
+	if (!mayDiscardEdit() || deleting && !confirm("Signing out stops Delete all, so some of its keys may remain. Sign out anyway?")) return
+	editor.hidden = true // the browser need not ask again
+	deleting = null
 	sessionStorage.clear()
 	location.replace(location.pathname)
 }

@@ -16,6 +16,7 @@ let filledPrefix = "" // the prefix that the page last put into that field, befo
 let viewedEntry = "" // the key of the history entry whose view is shown
 
 const browse = byID("browse"), list = byID("list")
+browse.delimiter.value = sessionStorage.delimiter ?? browse.delimiter.value
 const rowsPerStep = 200, requestsPerStep = 10 // at first, and for each "Show more"
 const delimiters = () => Array.from(browse.delimiter.value, encodeURIComponent)
 const linkTo = (prefix, key = null) => `#keys/${prefix}${key === null ? "" : "/" + key}`
@@ -76,7 +77,8 @@ async function showView() {
 	}
 
 	const last = listed, isInList = list.contains(document.activeElement), before = list.querySelector("[aria-current]")
-	if (mustList) byID("delete-all").hidden = true
+	offerDeleteAll()
+	byID("found").replaceChildren() // the user may delete that key now
 	markOpened(key)
 	document.body.ariaBusy = "true"
 	await Promise.all([mustList && listRefresher.restart(), key !== opened && openKey(key)])
@@ -140,12 +142,14 @@ async function listKeys(prefix) {
 	found.folders = await compactFolders(found.folders, isRenewal ? level.folders : new Set(), delimiters(), readPage)
 	const branch = isRenewal ? above : await branchAbove(prefix, delimiters(), readPage)
 	if (isOutdated()) return
+	const [allowed, ...others] = readablePrefixes(found), isFirst = listed === null && document.activeElement !== browse.prefix
+	if (isFirst && /^#keys\/?$/.test(location.hash) && allowed && others.length === 0) return location.replace(linkTo(allowed))
 	listed = prefix
 	level = found
 	above = branch
 	if (!isRenewal) [maxRows, maxRequests] = [rowsPerStep, requestsPerStep]
 	drawList()
-	byID("delete-all").hidden = !prefix || levelSize() === 0
+	offerDeleteAll()
 	if (isRenewal) return
 	sizes.follow(prefix, delimiters())
 	setText(byID("total"), "")
@@ -188,6 +192,10 @@ byID("more").onclick = async () => {
 	await listRefresher.load()
 }
 
+/** @type {(level: Level) => string[]} The prefixes that the token may read, if the listing was refused. */
+const readablePrefixes = ({refused = ""}) =>
+	Array.from(refused.matchAll(/(?<= has .*)read:(\S*)/g), ([, prefix]) => canonicalKey(encodeURI(prefix).replaceAll("%25", "%")))
+
 // drawList shows the folders, and then the keys.
 function drawList() {
 	const {folders, keys, isComplete, refused = ""} = level, start = folderOf(listed, delimiters()).length
@@ -195,17 +203,16 @@ function drawList() {
 	const rows = [
 		...Array.from(folders, name => ({kind: "folder", name})), ...keys.map(key => ({kind: "key", ...key})),
 	].slice(0, maxRows).map(row => ({...row, text: textOf(row.name), href: row.kind === "key" ? linkTo(listed, row.name) : linkTo(row.name)}))
-	for (const [, allowed] of refused.matchAll(/(?<= has .*)read:(\S*)/g)) { // prefixes that the token may read
-		const name = canonicalKey(encodeURI(allowed).replaceAll("%25", "%"))
-		rows.push({kind: "folder", name, href: linkTo(name), text: readable(name)})
-	}
+	const allowed = readablePrefixes(level)
+	rows.push(...allowed.map(name => ({kind: "folder", name, href: linkTo(name), text: readable(name)})))
 	if (listed) {
 		rows.unshift({kind: "up", name: "", href: linkTo(above), text: `Up to ${readable(above) || "all keys"}`})
 	}
 	replaceRows(rows)
 	markOpened(opened)
 	byID("more").hidden = isComplete && levelSize() <= maxRows
-	setText(byID("listed"), refused || describeLevel())
+	byID("show-sizes").hidden = refused !== ""
+	setText(byID("listed"), !listed && allowed.length > 0 ? "The token may read only these prefixes." : refused || describeLevel())
 }
 
 // describeLevel says what the list leaves out.
@@ -299,7 +306,8 @@ function filter() {
 	inPrefixField = typedKey(text, filledPrefix)
 	const hash = linkTo(inPrefixField, opened)
 	listed = null // the delimiter may be another one
-	byID("delete-all").hidden = true
+	sessionStorage.delimiter = browse.delimiter.value
+	offerDeleteAll()
 	if (location.hash === hash) showView()
 	else location.replace(hash) // the back button leads to the last folder, and not to each letter
 }
@@ -321,38 +329,6 @@ browse.closest("section").onkeydown = event => {
 	if (!step || at < 0) return
 	event.preventDefault()
 	stops[at + step]?.focus()
-}
-
-/**
- * hasMovedOn reports whether the user has left the list of a prefix, or is typing. An Enter that is meant for a field would
- * confirm a question that appears unexpectedly.
- * @param {string} prefix
- * @returns {boolean}
- */
-const hasMovedOn = prefix => prefix !== viewed || byID("keys").hidden || document.activeElement.matches("input, textarea")
-
-byID("delete-all").onclick = async ({target: button}) => {
-	const prefix = listed, table = newTable(60)
-	if (!prefix || prefix !== viewed) return // another list is on its way
-	const name = readable(prefix), notice = notify(`Counting the keys that begin with ${name}…`)
-	button.disabled = true
-	try {
-		const keys = await table.count(clientKey(prefix), {signal: session.signal})
-		if (hasMovedOn(prefix)) return notify(`Nothing was deleted, because you moved on while the keys that begin with ${name} were counted.`)
-		if (!confirm(`Delete ${count(keys, "key")} that begin${keys === 1 ? "s" : ""} with ${name}? This cannot be undone.`)) return
-
-		const progress = deleted => setText(notice, `Deleting the keys that begin with ${name}: ${inFigures(deleted)} so far…`)
-		progress(0)
-		const deleted = await table.deletePrefix(clientKey(prefix), {progress})
-		notify(`Deleted ${count(deleted, "key")} that began with ${name}.`)
-		if (!hasMovedOn(prefix) && !isEdited()) location.hash = linkTo(above)
-	} catch (error) {
-		const outcome = error instanceof dht.Unknown ? "Some may have been deleted." : "Nothing was deleted."
-		notify(`Could not delete the keys that begin with ${name}: ${failureOf(error)}. ${outcome}`)
-	} finally {
-		notice.parentElement.remove()
-		button.disabled = false
-	}
 }
 
 addEventListener("hashchange", showView)

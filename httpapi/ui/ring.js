@@ -12,33 +12,17 @@ const legend = {
 const kinds = Object.keys(legend)
 const inner = 120, outer = 190 // radius
 
-let ring = null // the answer of /dht/ring
-let ringOf = null // version of the ring and states of the nodes when the ring was loaded, or without a status its text
+let ring = null // of the shown answer
 let copies = new Map() // the partitions of each node, by its id, with a list for each kind
 let underReplicated = new Set() // the partitions that are served, but lack a replica
 let marked = null // the partition whose copies the user sees
 let pointed = null // the node whose part of the ring is below the pointer
 
-// loadRing loads the ring if the status has changed, and every time if the token does not give the right to the
-// status. The ring's ETag is no help, because without a quorum nodes go down while the version stays the same.
-// If there is no ring, it returns the reason.
-async function loadRing(now) {
-	if (now && now === ringOf) return ""
-	const response = await ask("dht/ring")
-	if (response.status === 401) throw lockOut()
-	if (!response.ok) {
-		ring = ringOf = null
-		return refusal(response)
-	}
-	const text = await answered(response.text())
-	if (text === ringOf) return ""
-	ring = await answered(Promise.try(JSON.parse, text)) // a proxy may pass a broken response on as a short one
-	// Behind a proxy, the ring may come from another node than the status.
-	ringOf = now && ring.cluster === status?.cluster && ring.version >= status.version ? now : text
-	ring.peers.sort((a, b) => a.name.localeCompare(b.name, "en", {numeric: true}))
-	copies = sortCopies()
-	drawRing()
-	return ""
+function setRing(next) {
+	if (next === ring) return
+	ring = next
+	ring?.peers.sort((a, b) => a.name.localeCompare(b.name, "en", {numeric: true}))
+	copies = ring ? sortCopies() : new Map()
 }
 
 const isAway = peer => peer.state === "down" || peer.state === "replaced" || peer.silent === true
@@ -82,11 +66,8 @@ function squares(node, from, to, {columns, rows, share}) {
 	for (let column = 0; column < columns; column++) {
 		const first = Math.ceil((from - column) / columns), end = Math.ceil((to - column) / columns)
 		if (first >= end) continue
-		const corner = (side, row) => {
-			const angle = 2 * Math.PI * (node * share + column + side) / (share * copies.size)
-			const radius = inner + row * (outer - inner) / rows
-			return `${(radius * Math.sin(angle)).toFixed(2)} ${(-radius * Math.cos(angle)).toFixed(2)}`
-		}
+		const corner = (side, row) =>
+			pointAt(2 * Math.PI * (node * share + column + side) / (share * copies.size), inner + row * (outer - inner) / rows)
 		path += `M${corner(.07, first)}L${corner(.07, end)} ${corner(.93, end)} ${corner(.93, first)}Z`
 	}
 	return path
@@ -113,8 +94,9 @@ function drawRing() {
 		...ring.peers.map((peer, node) => isAway(peer) ? downMark(node, size) : shortArc(peer, node, size)),
 		shape("path", {class: "marked", d: paths.marked}),
 		...shortNames(ring.peers.map(peer => peer.name)).map(nameOnRim))
+	const absence = !overview.knows ? `${overview.node} cannot reach` : stale ? "were down" : "are down"
 	byID("legend").replaceChildren(...kinds.filter(kind => counts[kind] > 0).map(kind =>
-		element("li", {}, element("i", {className: kind}), ` ${counts[kind].toLocaleString("en")} ${legend[kind]}`)))
+		element("li", {}, element("i", {className: kind}), ` ${counts[kind].toLocaleString("en")} ${legend[kind].replace("are down", () => absence)}`)))
 	if (underReplicated.size > 0) {
 		byID("legend").append(element("li", {}, element("i", {className: "short"}), " " + count(underReplicated.size, "under-replicated partition")))
 	}
@@ -160,7 +142,7 @@ function shadeRing() {
 	})
 }
 
-const amountOf = peer => ({data: status?.nodes.find(node => node.id === peer.id)?.stored, requests: loads.get(peer.id)?.rate})
+const amountOf = peer => ({data: statusOf(peer)?.stored, requests: loads.get(peer.id)?.rate})
 
 function shape(tag, attributes, text = "") {
 	const made = document.createElementNS("http://www.w3.org/2000/svg", tag)
@@ -257,6 +239,6 @@ async function locate(key) {
 	mark(partition)
 	const {status} = isDots(key) ? {} : await ask(pathOf(key), {method: "HEAD", headers: {Prefer: "handling=strict"}})
 	const open = element("a", {href: linkTo(folderOf(key, delimiters()), key)}, `Open ${readable(key)}`)
-	const missing = ["The key has no value yet, as of ", ageOf(new Date()), "."]
-	byID("found").replaceChildren(`Partition ${partition}. `, ...status === 200 ? [open] : status === 404 ? missing : [])
+	const value = {200: ["The key had a value at ", ageOf(new Date()), ". ", open], 404: ["The key has no value yet, as of ", ageOf(new Date()), "."]}
+	byID("found").replaceChildren(`Partition ${partition}. `, ...value[status] ?? [])
 }

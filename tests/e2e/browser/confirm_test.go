@@ -147,16 +147,24 @@ func manyKeys(prefix string, count int) harness.Pairs {
 
 func TestConsoleShowsRefusedDeleteAllOnScreen(t *testing.T) {
 	t.Parallel()
-	f := newTokenFixture(t, "#keys/many%2F", "reader")
+	f := newTokenFixture(t, "#keys/many%2F", "admin")
 	harness.Load(t, manyKeys("many/", 100), f.node)
 	f.Await("#list", "099")
 	f.StubConfirm(true)
-	f.Click("#delete-all")
+	f.AwaitTrue(`!byID("delete-all").hidden`)
+	// The token loses the permission just before the click.
+	f.Run(fmt.Sprintf(`sessionStorage.setItem("token", %q); byID("delete-all").click()`, f.tokens.ByName["reader"]))
 	f.Await("#notices", "it needs write:many/")
 	f.Await("#notices", "Nothing was deleted")
-	f.AwaitTrue(inView("#notices p"))
+	f.AwaitTrue(inView("#outcomes p"))
 	f.Run("scrollTo(0, 2000)")
-	f.AwaitTrue(inView("#notices p"))
+	f.AwaitTrue(inView("#outcomes p"))
+	f.AwaitTrue(`byID("delete-all").hidden`)
+
+	// The next token may not learn the prefix from the notice.
+	f.Click("#token")
+	f.enter("users")
+	f.AwaitTrue(`!byID("notices").textContent.includes("many")`)
 }
 
 func TestConsoleCanScrollToOtherValueInConflictBesideLongList(t *testing.T) {

@@ -73,7 +73,7 @@ func TestConsoleReportsNodeDown(t *testing.T) {
 	awaitDownNodeStandsOut(t, p)
 	nodes[1].Kill()
 	p.Await("#more-health", "without a quorum there is no failover")
-	p.Await("#legend", "2,048 on nodes that are down")
+	p.Await("#legend", "2,048 on nodes that peer1 cannot reach")
 	p.Click("#to-keys") // where the text above is not repeated
 	p.Await("#listed", "nothing took effect: see above")
 	p.Click("nav a")
@@ -146,10 +146,10 @@ func TestConsoleShowsReplicaDifferencesInHealthBanner(t *testing.T) {
 	const addition = `{"differences":[{"node":"<b>"}],"notes":["<b> differs from peer1; search the log","another risk"],`
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/dht/status" {
+		if r.URL.Path != "/dht/overview" {
 			proxy.ServeHTTP(w, r)
-		} else if resp, err := n.Do("GET", "/dht/status", nil, "Accept", "application/json"); err == nil {
-			fmt.Fprint(w, strings.Replace(resp.Body, "{", addition, 1))
+		} else if resp, err := n.Do("GET", "/dht/overview", nil, "Accept", "application/json"); err == nil {
+			fmt.Fprint(w, strings.Replace(resp.Body, `"status":{`, `"status":`+addition, 1))
 		}
 	}))
 	t.Cleanup(server.Close)
@@ -291,7 +291,10 @@ func TestConsolePromptsForToken(t *testing.T) {
 	p.Await("#peers", n.Address())
 
 	p.Click("nav a:last-child")
-	p.Await("#listed", "it needs read:")
+	p.AwaitTrue(`location.hash === "#keys/web%2F"`) // the only prefix that the token may read
+	p.Click("#list .up")
+	p.Await("#listed", "The token may read only these prefixes")
+	p.AwaitTrue(`byID("show-sizes").hidden`)
 	p.Click("#list .folder")
 	p.Click("#list .key")
 	p.Await("#text", "red")
@@ -345,6 +348,8 @@ func TestConsoleListsKeysAsTheyChange(t *testing.T) {
 	// Without folders, each row has the whole key.
 	p.Run(`browse.delimiter.value = ""; browse.delimiter.dispatchEvent(new Event("input", {bubbles: true}))`)
 	p.AwaitTrue(listRows + ` === "Uptoallkeys users/7-a users/7-b users/8"`)
+	p.Do(chromedp.Reload())
+	p.AwaitTrue(listRows + ` === "Uptoallkeys users/7-a users/7-b users/8"`)
 	p.Run(`browse.delimiter.value = "/"; browse.delimiter.dispatchEvent(new Event("input", {bubbles: true}))`)
 	p.AwaitTrue(listRows + ` === "Uptoallkeys 7-a 7-b 8"`)
 }
@@ -394,7 +399,7 @@ func TestConsoleDeletesFolder(t *testing.T) {
 	p.AwaitTrue(`/^about [56],\d00 keys$/.test(byID("total").textContent)`)
 	p.StubConfirm(false)
 	p.Click("#delete-all")
-	p.AwaitTrue(`asked.startsWith("Delete 6,000 keys that begin with old/?")`)
+	p.AwaitTrue(`asked.startsWith("Delete all keys that begin with “old/”?") && asked.includes("6,000 keys")`)
 	harness.Verify(t, pairs, n)
 	p.StubConfirm(true)
 	p.Click("#delete-all")
@@ -454,6 +459,7 @@ func TestConsoleShowsNodesAndRing(t *testing.T) {
 	}
 	awaitFit()
 	p.AwaitTrue(`byID("peers").getBoundingClientRect().bottom + scrollY <= 667`) // the first screen of a small phone
+	p.AwaitTrue(`Array.from(document.querySelectorAll("#peers a")).every(link => link.offsetWidth >= 44 && link.offsetHeight >= 44)`)
 
 	// The narrowest table has room for a busy node's figures, and breaks no address or version.
 	p.Do(chromedp.EmulateViewport(1250, 900))
@@ -502,7 +508,7 @@ func TestConsoleShowsNodesAndRing(t *testing.T) {
 	p.Click("#find button")
 	p.Click("#found a")
 	p.Await("#text", "Ada")
-	p.AwaitTrue(`byID("total").textContent === "2 keys"`)
+	p.AwaitTrue(`byID("total").textContent === "2 keys" && byID("found").textContent === ""`) // the key may be deleted now
 
 	for _, n := range nodes[1:] {
 		n.Kill()
@@ -511,7 +517,7 @@ func TestConsoleShowsNodesAndRing(t *testing.T) {
 	p.Await("#more-health", "3 of 4 nodes are down")
 	p.Await("#more-health", "recover from the surviving nodes")
 	p.Click("nav a:first-child")
-	p.Await("#peers tr:nth-child(3)", "down since")
+	p.Await("#peers tr:nth-child(3)", "unreachable")
 	awaitFit()
 }
 
@@ -539,4 +545,9 @@ func TestConsoleShowsHotKeysClientsAndEvents(t *testing.T) {
 	p.AwaitTrue(`document.activeElement.innerText === "users/7"`)
 	p.Do(chromedp.KeyEvent(kb.Enter))
 	p.Await("#text", "Ada Lovelace")
+
+	p.Click("nav a")
+	p.Await("#activity", "Hot keys, averaged")
+	p.AwaitTrue(`document.querySelector("#hot-keys + p").textContent === "None"`) // no token hides any
+	p.AwaitTrue(`(fill("hot-keys", [["k".repeat(330), "1/s", "#"]]), document.querySelector("#hot-keys a").offsetHeight < 45)`)
 }

@@ -149,11 +149,11 @@ func TestConsoleLeavesGapInChartAndShowsRestartedNodeInMemory(t *testing.T) {
 	p.AwaitTrue(fmt.Sprintf(`byID("peers").rows[0].id !== %q && document.querySelector("#peers .primaries").innerText.endsWith("4")`, id))
 }
 
-func TestConsoleKeepsCheckingHealthAfterRingIsCutOff(t *testing.T) {
+func TestConsoleKeepsCheckingHealthAfterResponseIsCutOff(t *testing.T) {
 	t.Parallel()
 	var isWhole atomic.Bool
 	f := newRelayedEditor(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-		if r.URL.Path == "/dht/ring" && !isWhole.Load() {
+		if r.URL.Path == "/dht/overview" && !isWhole.Load() {
 			cutResponse(w, r, forward)
 			return
 		}

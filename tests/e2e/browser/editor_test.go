@@ -101,6 +101,11 @@ func TestConsoleShowsRenewedTTLAndRemovesClearedTTL(t *testing.T) {
 	f.Await("#facts", "10 hours")
 
 	f.Click("#change")
+	f.AwaitTrue(`editor.ttl.value === "about 10h"`)
+	f.Fill("[name=type]", "application/x-www-form-urlencoded")
+	f.Click("[name=save]")
+	f.Await("#told", "Nodes do not store this content type")
+	f.Fill("[name=type]", "text/plain")
 	f.Fill("[name=ttl]", "")
 	f.Click("[name=save]")
 	f.expectSaved("k", "v", "text/plain", 0)

@@ -4,9 +4,11 @@ package browser_test
 
 import (
 	"fmt"
+	"net/http"
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,7 +18,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// These tests are about the console's second rule: it calls a node up or down only on evidence about that node.
+// These tests are about the console's second rule: it believes only a node that knows the cluster's state. The random
+// test has the upstreams that are cut off, frozen or retired.
 
 func TestConsoleBlamesOnlyDeadNodeBehindNginxWithTwoUpstreams(t *testing.T) {
 	t.Parallel()
@@ -37,8 +40,49 @@ func TestConsoleBlamesOnlyDeadNodeBehindNginxWithTwoUpstreams(t *testing.T) {
 	nodes[1].Kill()
 	p.Await("#verdict", "No answer from 127.0.0.1")
 	p.Await("#more-health", "cannot tell which node is down")
-	p.AwaitTrue(peerStates + `.endsWith("peer2 unknown,peer3 unknown")`)
+	p.AwaitTrue(peerStates + ` === "peer1 unknown,peer2 unknown,peer3 unknown"`) // peer1 may be back by now
+	p.Await("#more-health", "Go to peer1")
+	p.Await("#legend", "on nodes that were down")
 	p.AwaitTrue(`getComputedStyle(document.querySelector("#peers tr:last-child .state span"), "::before").content.includes("?")`)
+}
+
+// A node that was wiped believes that it knows its cluster.
+func TestConsoleWarnsOfUpstreamInAnotherCluster(t *testing.T) {
+	t.Parallel()
+	nodes := harness.Cluster(t, 2, "--partitions", "4")
+	wiped := harness.Start(t, "peer2", "--partitions", "4")
+	p := chromium.OpenPage(t, startNginx(t, wiped.Address(), nodes[0].Address()))
+	p.Await("#health.failing", "the nodes at this address are in different clusters")
+	p.Await("#more-health", "peer2 has a problem")
+
+	p.Run(`sizesSeen = new Set(); new MutationObserver(() => sizesSeen.add(byID("peers").rows.length)).observe(document.body, {subtree: true, childList: true})`)
+	p.AwaitTrue("samples.length >= 2 + " + p.Eval("samples.length"))
+	if got := p.Eval("[...sizesSeen]"); got != "2" {
+		t.Errorf("the table has had %s nodes, want always the 2 of the larger cluster", got)
+	}
+}
+
+func TestConsoleKeepsItsViewWhenOlderNodeAnswers(t *testing.T) {
+	t.Parallel()
+	var isOlder atomic.Bool
+	f := newRelayedEditor(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if isOlder.Load() && r.URL.Path == "/dht/overview" {
+			r.URL.Path = "/dht/unknown"
+		}
+		forward.ServeHTTP(w, r)
+	})
+	f.Click("nav a")
+	f.Await("#verdict", "Healthy")
+	f.Run(recordBlame)
+
+	isOlder.Store(true)
+	f.Await("#verdict", "Not updated since")
+	f.Await("#more-health", "older release")
+	f.Await("#peers .primaries", "4")
+	f.AwaitTrue(`blamed.length === 0 && document.body.matches(".stale") && !byID("health").matches(".failing")`)
+
+	isOlder.Store(false)
+	f.Await("#verdict", "Healthy")
 }
 
 // securedSpec returns the settings of nodes that have the tokens "admin" and "web", which may only read web/.

@@ -25,10 +25,11 @@ func TestConsoleReportsLostQuorumToTokenForOnePrefix(t *testing.T) {
 
 	nodes[1].Kill()
 	nodes[2].Kill()
-	p.AwaitTrue(peerRows + ` === "peer2:down peer3:down peer1:link"`)
-	p.Await("#verdict", "with 2 down")
+	p.AwaitTrue(peerStates + ` === "peer2 unreachable,peer3 unreachable,peer1 not ready"`)
+	p.AwaitTrue(peerRows + ` === "peer2:link peer3:link peer1:link"`)
+	p.Await("#more-health", "peer1 cannot reach peer2, peer3, and may itself be cut off")
+	p.Await("#more-health", "start the missing nodes again")
 	p.Await("#health.failing", "no key can be read or written at peer1")
-	p.AwaitTrue(peerStates + `.endsWith("peer1 not ready")`)
 }
 
 func TestConsoleReportsDeadNodeBehindNginx(t *testing.T) {

@@ -1,4 +1,4 @@
-//go:build e2e
+//go:build e2e && linux
 
 package browser_test
 
@@ -12,25 +12,28 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/chromedp/chromedp"
 
 	"pipelinedht/tests/e2e/internal/chromium"
+	"pipelinedht/tests/faultinject"
 	"pipelinedht/tests/harness"
 	"pipelinedht/tests/soak"
 )
 
 // TestConsoleKeepsItsRulesUnderRandomFaults lets a user work behind nginx, while requests get lost, tokens are revoked
-// and nodes die. Each round has every kind of step once, in random order. After each step it checks the rules in
-// httpapi/ui/page.go:
+// and nodes die, freeze, leave or are cut off. Each round has every kind of step once, in random order. After each step it
+// checks the rules in httpapi/ui/page.go:
 //
 //  1. While reads fail, the list and the value are current or marked. Afterwards they equal what the API returns.
-//  2. The page has called only those nodes down that a node has reported as down.
+//  2. The page has called only those nodes down that a node without a fault has reported as down.
 //  3. Each write that reached a node was confirmed with its token, and the outcome on the screen is true.
 func TestConsoleKeepsItsRulesUnderRandomFaults(t *testing.T) {
 	t.Parallel()
@@ -40,6 +43,8 @@ func TestConsoleKeepsItsRulesUnderRandomFaults(t *testing.T) {
 		"write with a revoked token": s.writeWithRevokedToken, "change the token": s.changeToken,
 		"lose reads": s.loseReads, "lose everything": s.loseEverything, "kill or restart a node": s.killOrRestart,
 		"open a key beside another list": s.openBesideOtherList,
+
+		"cut a node off": s.cutOff, "freeze a node": s.freeze, "retire a node": s.retire, "use a wrong secret": s.useWrongSecret,
 	}
 	names := slices.Sorted(maps.Keys(steps))
 
@@ -66,6 +71,8 @@ type shift struct {
 	tokenFixture
 	rand    *rand.Rand
 	network *lossyNetwork
+	links   *faultinject.Network // between the nodes
+	args    []string             // of each node
 	nodes   []*harness.Node
 	dead    *harness.Node // nil if all nodes run
 
@@ -79,13 +86,32 @@ func newShift(t *testing.T, seed uint64) *shift {
 	t.Helper()
 	spec, tokens := securedSpec(t)
 	spec.Durable = true
-	s := &shift{rand: rand.New(rand.NewPCG(seed, 0)), nodes: harness.ClusterOf(t, 3, spec), stored: harness.Pairs{}}
+	s := &shift{rand: rand.New(rand.NewPCG(seed, 0)), links: faultinject.NewNetwork(), args: spec.Args, stored: harness.Pairs{}}
+	s.links.Opaque = true // the secret encrypts them
+	t.Cleanup(s.links.Close)
+	for i := range 3 {
+		spec.Name, spec.Advertise = fmt.Sprint("peer", i+1), fmt.Sprint("127.0.0.1:", harness.FreePort(t))
+		proxy := s.links.NewProxy(spec.Name, spec.Advertise)
+		spec.Start = func(line, env []string, log *os.File) (*harness.Process, error) {
+			process, err := harness.StartProcess(line, env, log)
+			if err == nil {
+				proxy.SetPID(process.PID())
+			}
+			return process, err
+		}
+		n := harness.StartSpec(t, spec)
+		must(t, proxy.Serve(n.Address()))
+		s.nodes = append(s.nodes, n)
+	}
+	harness.AwaitAllVoters(t, harness.JoinAll(t, s.nodes))
 	s.network = &lossyNetwork{t: t, rand: rand.New(rand.NewPCG(seed, 1)), confirmed: map[write]bool{}, reportedDown: map[string]time.Time{}}
 	harness.AwaitSettled(t, s.nodes)
 
 	var upstreams []string
 	for _, n := range s.nodes {
-		upstreams = append(upstreams, startRelay(t, n, s.network.carry))
+		upstreams = append(upstreams, startRelay(t, n, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+			s.network.carry(n, w, r, forward)
+		}))
 	}
 	s.tokenFixture = tokenFixture{chromium.OpenPage(t, startNginx(t, upstreams...)), t, s.nodes[0], tokens}
 	s.Do(chromedp.EmulateViewport(1366, 1000)) // only rows on the screen get their values
@@ -137,7 +163,7 @@ func (s *shift) writeWithRevokedToken() {
 		s.press("[name=cancel]")
 	} else {
 		s.Await("#notices", "Nothing was changed")
-		s.press("#notices button")
+		s.press("#notices p:not([hidden]) button")
 	}
 
 	s.press("#token")
@@ -175,9 +201,8 @@ func (s *shift) loseEverything() {
 func (s *shift) killOrRestart() {
 	if s.dead != nil {
 		s.dead.Restart()
-		harness.AwaitSettled(s.t, s.nodes)
 		s.dead = nil
-		s.AwaitTrue(peerStates + `.match(/peer\d up/g)?.length === 3`)
+		s.awaitAllUp()
 		return
 	}
 
@@ -200,7 +225,67 @@ func (s *shift) openBesideOtherList() {
 	}
 }
 
+func (s *shift) cutOff() {
+	n := s.pickFaulty()
+	s.links.Set(faultinject.Rule{Cut: true}, faultinject.RoutesBetween([]string{n.Name}, harness.Names(s.nodes))...)
+	s.checkSteady(n, "may itself be cut off")
+	if advice := s.Eval(`byID("health").textContent`); strings.Contains(advice, "raft recover") {
+		s.t.Errorf("the cluster has a quorum, but the page advises a recovery: %s", advice)
+	}
+	s.links.Heal()
+	s.awaitAllUp()
+}
+
+func (s *shift) freeze() {
+	n := s.pickFaulty()
+	must(s.t, n.Freeze())
+	s.checkSteady(n, "")
+	must(s.t, n.Thaw())
+	s.awaitAllUp()
+}
+
+func (s *shift) retire() {
+	n := s.pickFaulty()
+	must(s.t, n.Leave())
+	s.checkSteady(n, "has left")
+	must(s.t, n.Join(s.node.Contact()))
+	s.awaitAllUp()
+}
+
+func (s *shift) useWrongSecret() {
+	n := s.pickFaulty()
+	n.Kill()
+	n.SetArgs(strings.Split(strings.Replace(strings.Join(s.args, "\n"), harness.Secret, harness.Secret+"0", 1), "\n")...)
+	n.Launch(n.Port)
+	s.checkSteady(n, "wrong cluster secret")
+	n.Kill()
+	n.SetArgs(s.args...)
+	n.Restart()
+	s.awaitAllUp()
+}
+
 // Actions
+
+// pickFaulty returns a node of the whole cluster for the next fault, and leaves the page with a token for a prefix.
+func (s *shift) pickFaulty() *harness.Node {
+	if s.dead != nil {
+		s.killOrRestart()
+	}
+	if s.token == "admin" {
+		s.changeToken()
+	}
+	n := s.nodes[s.rand.IntN(len(s.nodes))]
+	s.node = harness.Without(s.nodes, n)[0]
+	s.network.faulty.Store(n)
+	return n
+}
+
+func (s *shift) awaitAllUp() {
+	harness.AwaitSettled(s.t, s.nodes)
+	harness.AwaitAllVoters(s.t, s.nodes)
+	s.AwaitTrue(peerStates + `.match(/peer\d up/g)?.length === 3 && !byID("more-health").textContent.includes("has a problem")`)
+	s.network.faulty.Store(nil)
+}
 
 func (s *shift) pickFolder() string { return []string{"a/", "b/"}[s.rand.IntN(2)] }
 
@@ -319,6 +404,38 @@ func (s *shift) checkScreen(mayBeMarked bool) {
 	}
 }
 
+// checkSteady checks that the page shows the view of the two good nodes while nginx goes round all three, first with a token
+// for a prefix and then with a full one. problem is what the page must say about the faulty node, if that responds.
+func (s *shift) checkSteady(faulty *harness.Node, problem string) {
+	s.t.Helper()
+	good := strings.Join(harness.Names(harness.Without(s.nodes, faulty)), ",")
+	isRight := fmt.Sprintf(`/^(Healthy|Degraded|A cluster of)/.test(byID("verdict").textContent) && !byID("place").textContent.includes(%q) &&
+		%s.match(/peer\d(?= (?!down))/g)?.sort().join() === %q`, faulty.Name, peerStates, good)
+
+	for i := range 2 {
+		if i > 0 {
+			s.press("#token")
+			s.signIn("admin")
+		}
+		s.AwaitTrue(isRight)
+		s.Run(`wrong = ""; watcher = new MutationObserver(() => { if (!(` + isRight + `)) wrong ||= byID("verdict").textContent + ": " + ` + peerStates + ` })
+			watcher.observe(document.body, {subtree: true, childList: true})`)
+		enough := s.network.healthChecks.Load() + int64(len(s.nodes)) + 1
+		s.writeElsewhere()
+		s.checkScreen(false)
+		harness.Await(s.t, time.Minute, "the page asks each node", func() error {
+			if left := enough - s.network.healthChecks.Load(); left > 0 {
+				return fmt.Errorf("%d requests are missing", left)
+			}
+			return nil
+		})
+		if wrong := s.Eval(`(watcher.disconnect(), wrong)`); wrong != "" {
+			s.t.Fatalf("only %s has a fault, but the page has shown %s to the token %s", faulty.Name, wrong, s.token)
+		}
+		s.Await("#more-health", problem)
+	}
+}
+
 // checkBlame compares the nodes that the page has begun to call down during a step with what the nodes have reported.
 func (s *shift) checkBlame(begun time.Time) {
 	s.t.Helper()
@@ -354,14 +471,16 @@ type write struct{ key, value, token string }
 
 // lossyNetwork lies between nginx and the nodes. It loses requests and responses, and is the witness of both.
 type lossyNetwork struct {
-	t *testing.T
+	t            *testing.T
+	faulty       atomic.Pointer[harness.Node] // its reports do not count; nil if there is none
+	healthChecks atomic.Int64                 // requests so far
 
 	mu           sync.Mutex
 	rand         *rand.Rand
 	loss         float64 // the share of lost exchanges, among those for which mayLose is true
 	mayLose      func(*http.Request) bool
 	confirmed    map[write]bool
-	reportedDown map[string]time.Time // when a status or a ring last said so, by the node's name
+	reportedDown map[string]time.Time // when an overview last said so, by the node's name
 }
 
 func (l *lossyNetwork) lose(share float64, mayLose func(*http.Request) bool) {
@@ -382,8 +501,8 @@ func (l *lossyNetwork) hasReportedDown(name string, since time.Time) bool {
 	return l.reportedDown[name].After(since)
 }
 
-// carry is an interceptor.
-func (l *lossyNetwork) carry(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+// carry is the interceptor of a node.
+func (l *lossyNetwork) carry(n *harness.Node, w http.ResponseWriter, r *http.Request, forward http.Handler) {
 	if isWrite(r) {
 		l.checkConfirmed(r)
 	}
@@ -399,10 +518,13 @@ func (l *lossyNetwork) carry(w http.ResponseWriter, r *http.Request, forward htt
 			forward.ServeHTTP(httptest.NewRecorder(), r)
 		}
 		panic(http.ErrAbortHandler)
-	case r.URL.Path == "/dht/status" || r.URL.Path == "/dht/ring":
+	case r.URL.Path == "/dht/overview":
+		l.healthChecks.Add(1)
 		response := httptest.NewRecorder()
 		forward.ServeHTTP(response, r)
-		l.noteReport(response.Body.Bytes())
+		if n != l.faulty.Load() {
+			l.noteReport(response.Body.Bytes())
+		}
 		maps.Copy(w.Header(), response.Header())
 		w.WriteHeader(response.Code)
 		_, _ = response.Body.WriteTo(w) // the page may be gone
@@ -426,18 +548,18 @@ func (l *lossyNetwork) checkConfirmed(r *http.Request) {
 	}
 }
 
-// noteReport records the nodes that a status or a ring reports as down.
+// noteReport records the nodes that an overview reports as down.
 func (l *lossyNetwork) noteReport(body []byte) {
 	type node struct {
 		Name, State string
 		Answers     *bool
 	}
-	var report struct{ Nodes, Peers []node }
+	var report struct{ Status, Ring struct{ Nodes, Peers []node } }
 	_ = json.Unmarshal(body, &report) // a refusal reports no node
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, n := range slices.Concat(report.Nodes, report.Peers) {
+	for _, n := range slices.Concat(report.Status.Nodes, report.Ring.Peers) {
 		if n.State == "down" || n.Answers != nil && !*n.Answers {
 			l.reportedDown[n.Name] = time.Now()
 		}
