@@ -346,3 +346,28 @@ func TestWatchReportsAfter45SecondsWithoutEventWhileAddressesHang(t *testing.T) 
 		})
 	}
 }
+
+// A watch gives up on its cluster after a minute, which is longer than its deadline for events.
+func TestWatchEndsIfOneNodeIsInAnotherClusterAndOthersStayDead(t *testing.T) {
+	for survivor := range 3 {
+		withMachines(t, func(t *testing.T, m *machines) {
+			all := m.grow(3)
+			setAll(all, behavior{keys: func(w http.ResponseWriter, _ *http.Request) {
+				fmt.Fprintln(w, `{"event":"synced","id":"first"}`)
+				http.NewResponseController(w).Flush()
+				time.Sleep(time.Second)
+				setAll(all, behavior{down: true})
+				all[survivor].set(behavior{cluster: "recovered"})
+			}})
+			c := m.clientOf(all)
+			c.Waits = func(error) {}
+
+			var last error
+			for _, last = range c.Watch(m.within(90*time.Second), client.Watching{}) {
+			}
+			if e, ok := errors.AsType[*client.Error](last); !ok || e.Code != errcode.WrongCluster {
+				t.Errorf("survivor %d: got %v, want the code wrong_cluster", survivor, last)
+			}
+		})
+	}
+}
