@@ -116,7 +116,7 @@ var behaviours = []behaviour{
 	{name: "an error of the function", call: "transfer", args: args{"to": "nobody", "by": 42}, result: "Overdrawn", stored: unchanged},
 	{name: "read, modify, write", call: "transfer", args: args{"to": "somebody", "by": 1}, result: "null", stored: "40"},
 
-	{name: "false is no wait", languages: scriptLanguages, call: "lock", args: args{"wait": false}, result: "ConditionFailed", stored: unchanged},
+	{name: "false is no wait", languages: scriptLanguages, call: "lock", args: args{"wait": false}, result: "LockBusy", stored: unchanged},
 	{name: "null is no value", languages: scriptLanguages, call: "lock", args: args{"value": nil, "wait": 0}, result: "TypeError", stored: unchanged},
 	{name: "a number is no value", languages: scriptLanguages, call: "lock", args: args{"value": 7, "wait": 0}, result: "TypeError", stored: unchanged},
 	{name: "a lock must expire", call: "lock", args: args{"ttl": "none"}, result: "TypeError|TableError", stored: unchanged},
