@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"sync/atomic"
 	"time"
 
+	"pipelinedht/httpapi/client/private"
 	"pipelinedht/httpapi/errcode"
 )
 
@@ -116,11 +118,27 @@ type deleteProgress struct {
 
 func (s session) deleteStep(ctx context.Context, request call) (deleteProgress, error) {
 	step := deleteProgress{Deleted: -1} // other JSON must not pass for the last response
-	body, _, err := s.fetch(ctx, request)
+	r := s.newRetrier(&request)
+	r.hedges = r.mayHedge()
+
+	var first firstResult
+	var executed atomic.Int32 // the attempts that may have deleted keys
+	err := r.run(ctx, func(ctx context.Context, a *attempt) error {
+		executed.Add(1)
+		err := first.fetch(ctx, a)
+		if errors.Is(err, ErrNotDone) {
+			executed.Add(-1)
+		}
+		return err
+	})
 	if err != nil {
 		return step, err
 	}
-	if json.Unmarshal(body, &step) != nil || step.Deleted < 0 {
+
+	if executed.Load() > 1 && !request.readOnly {
+		private.ReportLostCount(ctx)
+	}
+	if json.Unmarshal(first.body, &step) != nil || step.Deleted < 0 {
 		return step, request.fail(fmt.Errorf("cannot read the response: %w", errNoNode), true)
 	}
 	return step, nil

@@ -145,6 +145,56 @@ func TestDelPrefixFinishesAfterLostResponse(t *testing.T) {
 	n.Run(t, "", "keys").Expect(t, "keys", cli.ExitOK, "")
 }
 
+func TestDelPrefixQualifiesCountOnlyIfResponseMayBeLost(t *testing.T) {
+	const lost = 0
+	for _, c := range []struct {
+		name     string
+		statuses []int // of the requests after the first; the node then deletes 2 keys
+		isAsked  bool  // the user confirms the delete of 9 keys
+		want     string
+	}{
+		{"no failure", []int{200}, false, "dht: 4 keys deleted\n"},
+		{"a refusal", []int{200, 503}, false, "dht: 4 keys deleted\n"},
+		{"a lost response", []int{200, lost}, false, "dht: the keys are gone: at least 4 keys deleted\n"},
+		{"a timeout", []int{504, 200}, false, "dht: the keys are gone: at least 4 keys deleted\n"},
+		{"an unknown outcome", []int{200, 400}, false, "dht: at least 2 keys were deleted before this error"},
+		{"a loss between nodes", []int{200}, true, "dht: the keys are gone: at least 4 keys deleted\n"},
+	} {
+		var steps atomic.Int32
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("DHT-Cluster", "0123456789abcdef")
+			switch {
+			case r.URL.Query().Has("count"):
+				fmt.Fprintln(w, 9)
+				return
+			case r.Method != http.MethodDelete:
+				fmt.Fprint(w, "a1\r\n")
+				return
+			case r.URL.Query().Get("cursor") == "":
+				fmt.Fprint(w, `{"deleted":0,"cursor":"c"}`)
+				return
+			}
+
+			switch step := int(steps.Add(1)) - 1; {
+			case step >= len(c.statuses):
+				fmt.Fprint(w, `{"deleted":2}`)
+			case c.statuses[step] == lost:
+				panic(http.ErrAbortHandler)
+			default:
+				w.Header().Set("Retry-After", "0") // makes a 503 the node's own
+				w.WriteHeader(c.statuses[step])
+				fmt.Fprint(w, `{"deleted":2,"cursor":"c"}`)
+			}
+		}))
+		defer node.Close()
+
+		got := dht.At(node.URL).RunOnTerminal(t, "yes\n", "del", "--prefix", "a", fmt.Sprint("--yes=", !c.isAsked))
+		if !strings.Contains(got.Stderr, c.want) {
+			t.Errorf("after %s: got %+v, want %q", c.name, got, c.want)
+		}
+	}
+}
+
 // sendDeleteRequest sends one request of a delete of the prefix a/, and returns the next cursor.
 func sendDeleteRequest(t *testing.T, address, cursor string) string {
 	t.Helper()
