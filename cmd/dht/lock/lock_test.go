@@ -4,6 +4,8 @@ package lock
 
 import (
 	"context"
+	"errors"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -97,9 +99,15 @@ func startLocked(t *testing.T, n *clitest.Node, script string, flags ...string) 
 	go func() {
 		result <- n.Run(t, "", slices.Concat([]string{"lock", "--ttl", "1s"}, flags, []string{"k", "--", "sh", "-c", script, "sh", file})...)
 	}()
+	awaitStart(t, file)
+	return result
+}
+
+func awaitStart(t *testing.T, file string) {
+	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		if _, err := os.Stat(file); err == nil {
-			return result
+			return
 		}
 		if time.Now().After(deadline) {
 			t.Fatal("the command did not start")
@@ -107,19 +115,36 @@ func startLocked(t *testing.T, n *clitest.Node, script string, flags ...string) 
 	}
 }
 
-// slowTTL gives a job that has lost its lock enough time to handle SIGTERM on a busy machine.
-const slowTTL = "--ttl=5s"
+// expectOutputAfterLoss runs script under a lock, which is lost once the script has created the file "$1".
+//
+// A job gets a fifteenth of the TTL to handle SIGTERM, so a busy machine needs a long TTL. The next renewal would then come
+// too late for a test, so the loss is reported through the lock's context.
+func expectOutputAfterLoss(t *testing.T, script, want string) {
+	t.Helper()
+	c := client.New(dht.StartNode(t, nil, "--name", "peer1").Address)
+	defer c.Close()
+	ctx, lose := context.WithCancelCause(t.Context())
+	defer lose(nil)
+	lock, err := c.Lock(ctx, "k", time.Hour)
+	harness.Must(t, err)
+
+	var output clitest.Buffer
+	file, result := filepath.Join(t.TempDir(), "runs"), make(chan error, 1)
+	go func() {
+		held := heldLock{Lock: lock, client: c, key: "k", ttl: time.Hour}
+		result <- runLocked(&cli.Program{Stdout: &output, Stderr: io.Discard}, held, []string{"sh", "-c", script, "sh", file})
+	}()
+	awaitStart(t, file)
+	lose(client.ErrLockLost)
+
+	if err := <-result; !errors.Is(err, client.ErrLockLost) || output.String() != want {
+		t.Errorf("got the error %v and the output %q, want a lost lock and %q", err, output.String(), want)
+	}
+}
 
 func TestLockLossTerminatesCommand(t *testing.T) {
 	t.Parallel()
-	n := dht.StartNode(t, nil, "--name", "peer1")
-	result := startLocked(t, n, `trap 'echo signalled; exit 0' TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done`, slowTTL)
-	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
-	got := <-result
-	got.Expect(t, "the command whose lock was lost", cli.ExitError, "signalled\n")
-	if !strings.Contains(got.Stderr, "the lock is lost") {
-		t.Errorf("it printed %q", got.Stderr)
-	}
+	expectOutputAfterLoss(t, `trap 'echo signalled; exit 0' TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done`, "signalled\n")
 }
 
 func TestLockForwardsSignals(t *testing.T) {
@@ -136,10 +161,7 @@ const childScript = `sh -c 'trap "echo child stopped; exit" TERM; touch "$1"; fo
 
 func TestLockStopsChildrenOfCommand(t *testing.T) {
 	t.Parallel()
-	n := dht.StartNode(t, nil, "--name", "peer1")
-	result := startLocked(t, n, childScript, slowTTL)
-	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
-	(<-result).Expect(t, "the lock is lost", cli.ExitError, "child stopped\n")
+	expectOutputAfterLoss(t, childScript, "child stopped\n")
 }
 
 // The lock expires a tenth of its TTL after the client has reported it as lost.
@@ -148,7 +170,11 @@ func TestLockLossKillsCommandThatIsSlowToStop(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	result := startLocked(t, n, `trap 'sleep 4; echo still running' TERM; touch "$1"; for i in $(seq 600); do sleep 0.1; done`)
 	n.Run(t, "", "del", "k").Expect(t, "del", cli.ExitOK, "")
-	(<-result).Expect(t, "the lock is lost", cli.ExitError, "")
+	got := <-result
+	got.Expect(t, "the command whose lock was lost", cli.ExitError, "")
+	if !strings.Contains(got.Stderr, "the lock is lost") {
+		t.Errorf("it printed %q", got.Stderr)
+	}
 }
 
 func TestLockCommandDetectsHeldLockWithWriteOnlyToken(t *testing.T) {
