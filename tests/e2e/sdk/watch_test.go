@@ -5,6 +5,7 @@ package sdk_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -120,5 +121,21 @@ func TestSDKWatchOutlastsOutageLongerThanItsTimeout(t *testing.T) {
 		time.Sleep(3 * timeout)
 		nodes.setScript(`200 {"event":"put","partition":1,"key":"k","value":"v","etag":"7"}` + "\nHANG")
 		watch.await(t, `{"k":"v"}`)
+	})
+}
+
+// The next connection works, so the watch must report at once: its deadline of 45 s would not notice this outage.
+func TestSDKWatchReportsConnectionThatEndsBeforeItHasCaughtUp(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, oldState, "200 ", newState)
+		watch := d.start(t, target{Nodes: nodes.nodes}, "track", args{"prefix": "", "events": true})
+
+		for i, want := range []string{"put", "synced", "wait", "put", "synced", "current"} {
+			result, end := watch.next(t)
+			if !strings.Contains(result, fmt.Sprintf(`"kind":%q`, want)) {
+				t.Fatalf("result %d: got %s%s, want the kind %s", i+1, result, end, want)
+			}
+		}
 	})
 }
