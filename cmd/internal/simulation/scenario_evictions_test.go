@@ -53,7 +53,7 @@ func TestStatusAndLogNameLimitThatKeepsRefusing(t *testing.T) {
 			requests  int
 			pause     time.Duration
 			wantsNote bool
-		}{{20, 100 * time.Millisecond, false}, {2, 40 * time.Second, false}, {7, 3 * time.Second, true}, {1, 40 * time.Second, false}} {
+		}{{20, 100 * time.Millisecond, false}, {1, 40 * time.Second, false}, {1, 6 * time.Second, false}, {7, 3 * time.Second, true}, {1, 40 * time.Second, false}} {
 			for range phase.requests {
 				expectWords(t, describe(c.client("b").Do("GET", "/db/k", nil, "Prefer", "wait=60")), "503 ", "more memory")
 				time.Sleep(phase.pause)
