@@ -124,18 +124,11 @@ func TestCommandsReadTokenFile(t *testing.T) {
 	}
 }
 
-func TestEmptyAddressVariableDoesNotSelectLocalNode(t *testing.T) {
+// A template may leave DHT_ADDR empty in a node's container, whose health check runs dht ready. The clients read it so too.
+func TestEmptyAddressVariableCountsAsUnset(t *testing.T) {
 	n := dht.StartNode(t, nil, "--name", "peer1")
 	n.Run(t, "", "put", "k", "v").Expect(t, "put", cli.ExitOK, "")
 	_, port, _ := net.SplitHostPort(n.Address)
-	local := "DHT_PORT=" + port
 
-	for _, empty := range []string{"DHT_ADDR=", "DHT_ADDR= \r"} {
-		got := dht.Run(t, "", []string{empty, local}, "del", "--all", "--yes", "--timeout", "5s")
-		if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, "DHT_ADDR is empty") {
-			t.Errorf("%q: got %+v, want a usage error that names the variable", empty, got)
-		}
-		dht.Run(t, "", []string{empty}, "get", "k", "--addr", n.Address).Expect(t, "get with --addr", cli.ExitOK, "v")
-	}
-	dht.Run(t, "", []string{local}, "get", "k").Expect(t, "get without DHT_ADDR", cli.ExitOK, "v")
+	dht.Run(t, "", []string{"DHT_ADDR=", "DHT_PORT=" + port}, "get", "k").Expect(t, "get", cli.ExitOK, "v")
 }

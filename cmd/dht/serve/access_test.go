@@ -118,16 +118,16 @@ func TestServeDoesNotPrintSecondSecretOfCommandLine(t *testing.T) {
 	}
 }
 
-func TestServeRefusesEmptyCertificateVariableOnlyIfClientsWouldLoseTLS(t *testing.T) {
-	for args, want := range map[string]string{
-		"--host 0.0.0.0":            "DHT_TLS_CERT is empty",
-		"--host 0.0.0.0 --plain":    "must be given together", // the key ends a node that accepts the variable
-		"--host 0.0.0.0 --insecure": "must be given together",
-		"--host 127.0.0.1":          "must be given together",
+// A template leaves both variables empty if a proxy provides TLS. An empty certificate beside a key is a slip.
+func TestServeRefusesEmptyCertificateVariableOnlyBesideKey(t *testing.T) {
+	for key, want := range map[string]string{
+		"DHT_TLS_KEY=":    "--tokens: ", // the missing file ends a node that accepts the variables
+		"DHT_TLS_KEY=key": "must be given together",
 	} {
-		got := dht.Run(t, "", []string{"DHT_TLS_CERT="}, strings.Fields("serve --port 0 --in-memory --tls-key key "+args)...)
+		env := []string{"DHT_TLS_CERT=", key, "DHT_SECRET=" + harness.Secret, "DHT_TOKENS=" + filepath.Join(t.TempDir(), "none")}
+		got := dht.Run(t, "", env, strings.Fields("serve --port 0 --in-memory --host 0.0.0.0 --advertise 127.0.0.1:1")...)
 		if got.Status != cli.ExitUsage || !strings.Contains(got.Stderr, want) {
-			t.Errorf("%s: got %+v, want a usage error with %q", args, got, want)
+			t.Errorf("%s: got %+v, want a usage error with %q", key, got, want)
 		}
 	}
 }
