@@ -14,8 +14,8 @@ import (
 var permissionNames = map[kv.Permission]string{kv.ReadKeys: "read:", kv.WriteKeys: "write:", kv.Membership: "membership", kv.Metrics: "metrics"}
 
 // misspeltPermission matches text such as "raed:users/" or "membership,metrics", which an error may quote because it is no
-// secret.
-var misspeltPermission = regexp.MustCompile(`^(?i:read|write|member|metric)|^[A-Za-z_-]{3,12}[:=][\w/:.%-]*$`)
+// secret. An unknown word needs a prefix with a slash after it, because "token:TEXT" may be a pasted token.
+var misspeltPermission = regexp.MustCompile(`^(?i:read|write|member|metric)|^[A-Za-z_-]{3,12}[:=][\w:.%-]*/[\w/:.%-]*$`)
 
 // describe returns a permission for an error message, in the syntax of the tokens file.
 func describe(p kv.Permission, prefix string) string {

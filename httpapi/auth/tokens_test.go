@@ -122,3 +122,16 @@ func TestErrorQuotesMisspeltPermission(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorDoesNotQuoteLabelledTokenAsPermission(t *testing.T) {
+	token, line, err := auth.NewToken("web", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, label := range []string{"token:", "DHT_TOKEN="} {
+		_, err := auth.OpenAccess(auth.AccessConfig{Tokens: writeTokens(t, line+" "+label+token+"\n")})
+		if err == nil || strings.Contains(err.Error(), token) {
+			t.Errorf("after %q: got %v, want an error without the token", label, err)
+		}
+	}
+}
