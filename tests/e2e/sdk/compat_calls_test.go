@@ -23,14 +23,8 @@ type correction struct {
 
 // corrections lists the allowed differences for each test script.
 var corrections = map[string][]correction{
-	"calls.py": {},
-	"calls.mjs": {
-		{`^table.get\(key, x\) with (0|null)$|\.map\(table\.get`, `^"a/k" = \[52,49\]`, "refused an index or null after the key"},
-		{`^table.count\(key, x\) with (0|null)$`, `^number 1;`, "refused an index or null after the prefix"},
-		{`^table.(put|delete|batch|atomic)\(.*, x\) with null$`, `^(number a version|boolean true|"a/k" = )`, "refused null as options"},
-		{`(ttl: x|renew\(key, x).* with Temporal`, `for 600 s`, "refused a Temporal.Duration as a TTL"},
-		{`(wait|timeout): x.* with Temporal`, `^(number a version|string for|undefined|"a/k" = )`, "refused a Temporal.Duration as a limit"},
-	},
+	"calls.py":  {},
+	"calls.mjs": {},
 }
 
 // TestSDKResultsMatchReleasedClients makes the same calls with the last release's client and with today's. Unless both
