@@ -88,6 +88,15 @@ func TestErrorCodeFieldIsAcceptedOnlyInBatchResults(t *testing.T) {
 	}
 }
 
+func TestVersionFieldIsAcceptedOnlyBesideETag(t *testing.T) {
+	if _, err := record.ParseOperation([]byte(`{"key":"k","value":"v","version":7,"etag":"7"}`)); err != nil {
+		t.Errorf("the JSON of a JavaScript record is rejected: %v", err)
+	}
+	if _, err := record.ParseOperation([]byte(`{"key":"k","value":"v","version":7}`)); err == nil {
+		t.Error(`a line with only "version" is accepted, and would be written without its condition`)
+	}
+}
+
 func TestExportedTTLIsClampedToMaximum(t *testing.T) {
 	got, err := record.ParseOperation([]byte(`{"key":"k","value":"v","etag":"7","ttl":3156000000}`))
 	if err != nil || got.TTL != 36500*24*time.Hour {

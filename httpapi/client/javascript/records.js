@@ -35,8 +35,11 @@ export class Record {
 	}
 
 	/**
-	 * Makes JSON.stringify write the record as a line of dht export, which dht import reads. The version becomes the text `etag`.
-	 * @returns {{key?: string, key64?: string, value?: string, value64?: string, etag?: string, type?: string, ttl?: number, modified?: string}}
+	 * Makes JSON.stringify write the record as a line of dht export, which dht import reads. The line also has `version`.
+	 * @returns {{
+	 *     key?: string, key64?: string, value?: string, value64?: string, etag: string, version: number, type?: string, ttl?: number,
+	 *     modified?: string,
+	 * }}
 	 */
 	toJSON() {
 		return exportedOf(this)
