@@ -73,6 +73,7 @@ func TestConsoleReportsNodeDown(t *testing.T) {
 	awaitDownNodeStandsOut(t, p)
 	nodes[1].Kill()
 	p.Await("#more-health", "without a quorum there is no failover")
+	p.AwaitTrue(`byID("more-health").textContent.includes("may itself be cut off") && !/peer. (is|has been) down/.test(byID("health").textContent)`)
 	p.Await("#legend", "2,048 on nodes that peer1 cannot reach")
 	p.Click("#to-keys") // where the text above is not repeated
 	p.Await("#listed", "nothing took effect: see above")
