@@ -24,13 +24,13 @@ const summaryOf = calls => calls.splice(0).map(({ operation, key, prefix, outcom
 	[operation, key && `key=${key}`, prefix && `prefix=${prefix}`, outcome, code].filter(Boolean).join(" "))
 
 /** Returns a table behind a proxy, and the requests for /db that the proxy gets. It drops those for which isLost is true. */
-async function proxiedTable(t, isLost = () => false) {
+async function proxiedTable(t, isLost = () => false, options = {}) {
 	const requests = []
 	const proxy = http.createServer((request, response) => {
 		if (request.url.startsWith("/db")) requests.push(request)
 		if (request.url.startsWith("/db") && isLost()) return request.socket.destroy()
-		const options = { method: request.method, headers: { ...request.headers, connection: "close" } }
-		const forwarded = http.request(`http://${process.env.DHT_ADDR}${request.url}`, options, reply => {
+		const copy = { method: request.method, headers: { ...request.headers, connection: "close" } }
+		const forwarded = http.request(`http://${process.env.DHT_ADDR}${request.url}`, copy, reply => {
 			reply.pipe(response.writeHead(reply.statusCode, reply.headers))
 		})
 		response.on("close", () => forwarded.destroy())
@@ -38,7 +38,7 @@ async function proxiedTable(t, isLost = () => false) {
 	})
 	t.after(() => proxy.close().closeAllConnections())
 	await once(proxy.listen(0, "127.0.0.1"), "listening")
-	return { table: new Table(`127.0.0.1:${proxy.address().port}`, { token: "" }), requests }
+	return { table: new Table(`127.0.0.1:${proxy.address().port}`, { token: "", ...options }), requests }
 }
 
 test("reports each operation once, sends its headers, and shows no value", async t => {
@@ -99,6 +99,18 @@ test("reports the outcome and the code, across retries", async t => {
 		"put key=o/k unknown", "put key=o/k unknown", "add key=o/n ok",
 	])
 	assert.deepEqual(requests.slice(-3).map(({ headers }) => headers.traceparent), ["t", "t", "t"])
+})
+
+test("keeps the idempotency keys of retryAllWrites and of a lock", async t => {
+	const retrying = await proxiedTable(t, undefined, { retryAllWrites: true })
+	const plain = await proxiedTable(t)
+	subscribe(t)
+
+	await retrying.table.put("i/k", "v")
+	await plain.table.lock("i/lock", () => {})
+
+	assert.ok(retrying.requests[0].headers["idempotency-key"], "the put has no idempotency key")
+	assert.match(plain.requests[0].headers["dht-idempotency"] ?? "", /^key=/)
 })
 
 test("reports no renewal of a lock, and no reconnection of a watch", async t => {
