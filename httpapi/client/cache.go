@@ -24,6 +24,14 @@ var (
 	errCacheClosed  = errors.New("it has been closed")
 	errCacheLoading = errors.New("the keys are still being loaded")
 	errCachePaused  = errors.New("the watch has not run, as when the process was frozen or the machine slept")
+	errCacheOverdue = errors.New("the watch has not received a new checkpoint for 45 s")
+)
+
+// A Cache notes every runNoteInterval that its process runs, because a line that is read after a freeze may be as old as the
+// freeze. After more than maxCachePause without a note, it reconnects.
+const (
+	runNoteInterval = 500 * time.Millisecond
+	maxCachePause   = 15 * time.Second
 )
 
 // NoStaleLimit is the MaxStale of a Cache that returns old values throughout any outage.
@@ -51,14 +59,17 @@ type Cache struct {
 	cancel   context.CancelCauseFunc // ends the watch
 	changed  notify.Signal           // fires when the Cache is found to be current, or has ended
 
-	mu       sync.RWMutex // only the watch's goroutine changes the fields below, except for end
-	records  map[string]record.Record
-	wait     error                   // why the Cache is not current, as of the watch's last activity; nil if it is
-	end      error                   // why the Cache has ended; nil while it runs
-	active   stopwatch               // time since the watch last had an event or a report, or began an attempt
-	stale    stopwatch               // time since the Cache stopped being current; until then, minus the time to the watch's deadline
-	isPaused bool                    // the watch has not run for a while, so the events of this attempt may be old
-	abort    context.CancelCauseFunc // ends the watch's current attempt
+	mu      sync.RWMutex // guards the fields below
+	records map[string]record.Record
+	wait    error     // why the Cache is not current, as of the watch's last activity; nil if it is
+	end     error     // why the Cache has ended; nil while it runs
+	synced  stopwatch // time since the last new checkpoint may have arrived
+	stale   stopwatch // time since the Cache stopped being current; until then, minus the time until a checkpoint is overdue
+
+	ran       stopwatch               // time since the last note that the process runs
+	ranBefore stopwatch               // time since the note before that one; the lines that are read now have arrived since
+	isPaused  bool                    // this attempt has had a pause of more than maxCachePause
+	abort     context.CancelCauseFunc // ends the watch's current attempt
 }
 
 // Cache loads all keys that start with prefix, and keeps them current in the background until [Cache.Close]. ctx limits
@@ -72,7 +83,7 @@ func (c *Client) Cache(ctx context.Context, prefix string, options CacheOptions)
 	now := c.cluster.pool.startStopwatch()
 	k := &Cache{
 		prefix: prefix, maxStale: cmp.Or(options.MaxStale, time.Minute), pool: c.cluster.pool, cancel: cancel,
-		wait: errCacheLoading, active: now, stale: now, abort: func(error) {},
+		wait: errCacheLoading, synced: now, stale: now, ran: now, ranBefore: now, abort: func(error) {},
 	}
 	f := newFollower()
 	go k.run(watchCtx, c, f)
@@ -125,8 +136,7 @@ func cloneValue(r record.Record) Value {
 func (k *Cache) Current() bool {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
-	_, reason := k.lag()
-	return reason == nil
+	return k.whyNotCurrent() == nil
 }
 
 // WaitCurrent blocks until the Cache is current. It fails with ErrStale if ctx is done first, or the Cache has ended. On a
@@ -143,7 +153,7 @@ func (k *Cache) await(ctx context.Context) error {
 	for {
 		changed := k.changed.Next()
 		k.mu.RLock()
-		_, reason := k.lag()
+		reason := k.whyNotCurrent()
 		hasEnded := k.end != nil
 		k.mu.RUnlock()
 		if reason == nil || hasEnded {
@@ -160,8 +170,8 @@ func (k *Cache) await(ctx context.Context) error {
 
 // checkRead returns the error of a read, if it must fail. k.mu must be held.
 func (k *Cache) checkRead() error {
-	if lag, reason := k.lag(); lag > k.maxStale || k.end != nil {
-		return staleError(reason)
+	if k.end != nil || k.stale.elapsed() > k.maxStale {
+		return staleError(k.whyNotCurrent())
 	}
 	return nil
 }
@@ -173,31 +183,57 @@ func staleError(reason error) error {
 	return &Error{Request: "Cache", Code: codeOf(reason), Err: fmt.Errorf("%w: %w", ErrStale, reason)}
 }
 
-// lag returns for how long and why the Cache has not been current. The reason is nil if it is. k.mu must be held.
-func (k *Cache) lag() (_ time.Duration, reason error) {
-	lag := k.stale.elapsed()
-	if lag <= 0 {
-		return 0, cmp.Or(k.end, k.wait)
+// whyNotCurrent returns nil if the Cache is current. k.mu must be held.
+func (k *Cache) whyNotCurrent() error {
+	switch {
+	case k.end != nil || k.wait != nil:
+		return cmp.Or(k.end, k.wait)
+	case k.isPaused || k.ran.elapsed() > maxCachePause:
+		return errCachePaused
+	case k.stale.elapsed() > 0:
+		return errCacheOverdue
 	}
-
-	if k.hasPaused() {
-		k.abort(errIdle) // the watch's own timer may have stopped with the machine
-	}
-	return lag, cmp.Or(k.end, k.wait, errCachePaused)
+	return nil
 }
 
-// hasPaused reports whether the watch has missed its own deadline. Heartbeats from that time may still lie in the socket.
-func (k *Cache) hasPaused() bool { return k.active.elapsed() > watchIdleTimeout }
+func (k *Cache) keepNotingRuns(ctx context.Context) {
+	for ctx.Err() == nil {
+		k.mu.Lock()
+		k.noteRun()
+		k.mu.Unlock()
+		notify.Sleep(ctx, runNoteInterval)
+	}
+}
+
+// noteRun notes that the process runs. Notes are at least runNoteInterval apart, so after a pause the watch has that long to
+// read the old lines while k.ranBefore still precedes the pause. k.mu must be held.
+func (k *Cache) noteRun() {
+	pause := k.ran.elapsed()
+	if pause >= runNoteInterval {
+		k.ranBefore, k.ran = k.ran, k.pool.startStopwatch()
+	}
+	if pause > maxCachePause {
+		k.isPaused = true
+		k.abort(errIdle) // the watch's own timer may have stopped with the machine
+	}
+}
 
 // run is the watch's goroutine. It applies changes itself, so that a slow OnChange cannot delay them.
 func (k *Cache) run(ctx context.Context, c *Client, f *follower) {
 	defer close(f.unread)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go k.keepNotingRuns(ctx)
+
 	report := func(reason error) {
 		f.wait = reason
-		k.update(f, nil)
+		k.update(f, reason == nil)
 		f.publish(nil)
 	}
-	beginAttempt := func(abort context.CancelCauseFunc) { k.update(f, abort) }
+	beginAttempt := func(abort context.CancelCauseFunc) {
+		k.update(f, false)
+		k.beginAttempt(abort)
+	}
 
 	for e, err := range c.watch(ctx, Watching{Prefix: k.prefix}, report, beginAttempt) {
 		if err != nil {
@@ -205,25 +241,29 @@ func (k *Cache) run(ctx context.Context, c *Client, f *follower) {
 			return
 		}
 		f.stage(&e)
-		k.update(f, nil)
+		k.update(f, false)
 	}
 }
 
-// update takes over the follower's changes and status. newAttempt is not nil if the watch is about to reconnect.
-func (k *Cache) update(f *follower, newAttempt context.CancelCauseFunc) {
+// beginAttempt forgets earlier pauses, because a new connection has no old lines.
+func (k *Cache) beginAttempt(abort context.CancelCauseFunc) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.hasPaused() {
-		k.isPaused = true
-		k.abort(errIdle)
-	}
+	k.isPaused, k.abort = false, abort
+	k.ran = k.pool.startStopwatch()
+	k.ranBefore = k.ran
+}
+
+// update takes over the follower's changes and status. Only a new checkpoint shows that all partitions send their changes.
+func (k *Cache) update(f *follower, hasNewCheckpoint bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.noteRun()
 	if k.isPaused {
 		f.wait = cmp.Or(f.wait, errCachePaused) // until a new connection reports that it has caught up
+	} else if hasNewCheckpoint {
+		k.synced = k.ranBefore
 	}
-	if newAttempt != nil {
-		k.isPaused, k.abort = false, newAttempt
-	}
-	k.active = k.pool.startStopwatch()
 
 	k.wait = f.wait
 	if changes := f.take(); changes == nil {
@@ -236,10 +276,10 @@ func (k *Cache) update(f *follower, newAttempt context.CancelCauseFunc) {
 	}
 
 	if k.wait == nil {
-		k.stale = k.active.delayed(watchIdleTimeout)
+		k.stale = k.synced.delayed(watchIdleTimeout)
 		k.changed.Fire()
 	} else if k.stale.elapsed() < 0 {
-		k.stale = k.active
+		k.stale = k.pool.startStopwatch()
 	}
 }
 

@@ -223,6 +223,54 @@ func TestCacheIsCurrentAfterSleepOnlyOnNewConnection(t *testing.T) {
 	}
 }
 
+// Lines that the node sends during a freeze wait in the socket, so they say nothing about the time at which they are read.
+func TestCacheLimitsAgeIfOutageBeginsDuringShortFreeze(t *testing.T) {
+	for _, freeze := range []time.Duration{5 * time.Second, 14 * time.Second, 44 * time.Second} {
+		withCachedNode(t, func(t *testing.T, n *cachedNode) {
+			cache := n.open(client.CacheOptions{})
+			n.isSilent.Store(true)
+			n.slept.Store(int64(freeze))
+			n.send(`{"event":"synced","id":"c-1"}` + "\n" + `{"event":"synced","id":"c-2"}` + "\n" + putEvent("p/b", "v", 2))
+
+			time.Sleep(time.Minute - time.Second)
+			expectCached(t, cache, "old", false)
+			time.Sleep(47*time.Second - freeze)
+			expectCached(t, cache, "stale", false)
+		})
+	}
+}
+
+func TestHealthyCacheStaysCurrentAfterShortFreeze(t *testing.T) {
+	withCachedNode(t, func(t *testing.T, n *cachedNode) {
+		cache := n.open(client.CacheOptions{MaxStale: time.Nanosecond})
+		n.slept.Store(int64(14 * time.Second))
+		n.send(`{"event":"synced","id":"c-1"}`)
+		for range 60 {
+			expectCached(t, cache, "old", true)
+			time.Sleep(time.Second)
+		}
+		if got := n.connections.Load(); got != 1 {
+			t.Errorf("got %d connections, want 1", got)
+		}
+	})
+}
+
+// While one partition is unreachable, the changes of the others still arrive, and the checkpoint is repeated.
+func TestCacheLimitsAgeByNewCheckpointsOnly(t *testing.T) {
+	withCachedNode(t, func(t *testing.T, n *cachedNode) {
+		cache := n.open(client.CacheOptions{})
+		n.isSilent.Store(true)
+		checkpoint := syncedEvent()
+		time.Sleep(15 * time.Second)
+		n.send(checkpoint)
+		time.Sleep(14 * time.Second)
+		n.send(putEvent("p/b", "v", 2))
+
+		time.Sleep(77 * time.Second)
+		expectCached(t, cache, "stale", false)
+	})
+}
+
 func TestSlowOnChangeGetsAllChangedKeysAndDelaysNoRead(t *testing.T) {
 	withCachedNode(t, func(t *testing.T, n *cachedNode) {
 		calls := make(chan string, 9)
