@@ -33,8 +33,8 @@ import (
 const (
 	// maxPrefixFences is how many fences a node keeps apart. Older ones count as covering all keys.
 	maxPrefixFences = 256
-	// maxFencedPrefix is how many bytes of its prefix a fence keeps.
-	maxFencedPrefix = 1 << 10
+	// maxFenceBytes is how many bytes of its prefix a fence keeps.
+	maxFenceBytes = 1 << 10
 )
 
 // prefixFence records that a delete by prefix was about to succeed.
@@ -51,10 +51,10 @@ func (n *Node) FencePrefix(prefix []byte, now health.Instant) {
 		n.prefixFences = slices.Delete(n.prefixFences, 0, 1)
 		n.prefixFences[0].prefix = nil
 	}
-	n.prefixFences = append(n.prefixFences, prefixFence{bytes.Clone(prefix[:min(len(prefix), maxFencedPrefix)]), n.now})
+	n.prefixFences = append(n.prefixFences, prefixFence{bytes.Clone(prefix[:min(len(prefix), maxFenceBytes)]), n.now})
 }
 
-// checkFences returns partition.ErrFenced if the operation may be left over from a delete by prefix that has ended.
+// checkFences returns partition.ErrOldCursor if the operation may be left over from a delete by prefix that has ended.
 func (p *primary) checkFences(op *partition.Op) error {
 	if op.Issued == 0 {
 		return nil
@@ -71,7 +71,7 @@ func (p *primary) checkFences(op *partition.Op) error {
 	hasExpired := mayPrecede(n.now.Add(-partition.PrefixDeleteLifetime)) && !failpoint.On(failpoint.DeleteAfterDeadline)
 	isOfEarlierPrimary := mayPrecede(p.servingSince) && !failpoint.On(failpoint.ForgetFences)
 	if hasExpired || isOfEarlierPrimary {
-		return partition.ErrFenced
+		return partition.ErrOldCursor
 	}
 
 	for _, fence := range slices.Backward(n.prefixFences) {
@@ -79,7 +79,7 @@ func (p *primary) checkFences(op *partition.Op) error {
 			break
 		}
 		if bytes.HasPrefix(op.Key, fence.prefix) && !failpoint.On(failpoint.IgnoreFences) {
-			return partition.ErrFenced
+			return partition.ErrOldCursor
 		}
 	}
 	return nil
