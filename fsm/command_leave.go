@@ -15,8 +15,9 @@ import (
 // A peer's own leave also requires that enough nodes stay up (MinNodesUp). That is decided here, because two nodes that
 // leave at once would each count on the other. The leaver cannot simply wait instead, because it gives up its Raft vote.
 type RemovePeer struct {
-	ID      partition.NodeID `json:"ID"`
-	Scratch bool             `json:"Scratch,omitempty"` // the leaver is a scratch node, which needs only one other active peer
+	ID partition.NodeID `json:"ID"`
+	// AllowsFewUp means that one other active peer is enough. A scratch node sets it, and so does a joiner that backs out.
+	AllowsFewUp bool `json:"Scratch,omitempty"`
 }
 
 func (c *RemovePeer) apply(e *edit) Refusal {
@@ -31,13 +32,13 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 		return ErrLastPeer
 	case leaver.State != partition.Active && len(e.Map.OnlyReplicaOn(c.ID)) > 0:
 		return ErrLastReplica
-	case isOwnLeave && !c.Scratch && !HasEnoughUp(e.Map.Without(c.ID)):
+	case isOwnLeave && !c.AllowsFewUp && !HasEnoughUp(e.Map.Without(c.ID)):
 		return ErrTooFewUp
 	}
 
 	e.markLeaving(c.ID)
 	if isOwnLeave { // the peer is running, even if it is still marked down
-		e.peer(c.ID).Scratch = c.Scratch
+		e.peer(c.ID).AllowsFewUp = c.AllowsFewUp
 	} else if leaver.State != partition.Active {
 		e.markForgotten(c.ID)
 	}
@@ -69,7 +70,7 @@ func (c *CancelLeave) apply(e *edit) Refusal {
 	p := e.peer(c.ID)
 	p.State = partition.Active
 	p.MarkedDown = false
-	p.Scratch = false
+	p.AllowsFewUp = false
 	e.replan = true
 	if leaver.MarkedDown {
 		p.State = partition.Down

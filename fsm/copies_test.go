@@ -82,14 +82,14 @@ func TestLeaveIsRefusedIfTooFewNodesWouldStayUp(t *testing.T) {
 		"five replicas, and two stay":  {nodes: 6, replicas: 5, down: ids{4, 5, 6}, want: ErrTooFewUp},
 		"five replicas, and four stay": {nodes: 6, replicas: 5, down: ids{6}},
 	} {
-		leave := func(level partition.Level, isScratch bool) Refusal {
+		leave := func(level partition.Level, allowsFew bool) Refusal {
 			l := newLogAt(t, level, test.nodes)
 			l.mustPropose(1, &ChangeSettings{Replicas: test.replicas})
 			l.markDown(test.down...)
 			for _, id := range test.leaving {
 				l.mustPropose(id, &RemovePeer{ID: id})
 			}
-			return l.propose(2, &RemovePeer{ID: 2, Scratch: isScratch})
+			return l.propose(2, &RemovePeer{ID: 2, AllowsFewUp: allowsFew})
 		}
 
 		if got := leave(partition.CopiesLevel, false); got != test.want {
@@ -106,18 +106,18 @@ func TestLeaveIsRefusedIfTooFewNodesWouldStayUp(t *testing.T) {
 
 // Node 3 fails after node 2 has begun to leave.
 func TestOnlyScratchLeaverGivesUpSecondCopy(t *testing.T) {
-	for _, isScratch := range []bool{false, true} {
+	for _, allowsFew := range []bool{false, true} {
 		l := newLogAt(t, partition.CopiesLevel, 3)
-		l.mustPropose(2, &RemovePeer{ID: 2, Scratch: isScratch})
+		l.mustPropose(2, &RemovePeer{ID: 2, AllowsFewUp: allowsFew})
 		l.markDown(3)
 		l.keepOnly(1)
-		if l.Map.HasPeer(2) == isScratch {
-			t.Errorf("scratch %t: the leaver is still a peer: %t", isScratch, l.Map.HasPeer(2))
+		if l.Map.HasPeer(2) == allowsFew {
+			t.Errorf("AllowsFewUp is %t: the leaver is still a peer: %t", allowsFew, l.Map.HasPeer(2))
 		}
 
 		l.mustPropose(1, &ForgetPeer{ID: 3})
 		if l.Map.HasPeer(2) {
-			t.Errorf("scratch %t: the leaver stays, although only one replica is wanted", isScratch)
+			t.Errorf("AllowsFewUp is %t: the leaver stays, although only one replica is wanted", allowsFew)
 		}
 	}
 }

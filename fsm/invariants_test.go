@@ -98,7 +98,7 @@ func (h *history) draw(by *partition.NodeID) command {
 	case 6:
 		return &Stay{rapid.Uint64Range(0, 2).Draw(h.T, "join")}
 	case 7:
-		return &RemovePeer{ID: h.node("id"), Scratch: rapid.Bool().Draw(h.T, "scratch")}
+		return &RemovePeer{ID: h.node("id"), AllowsFewUp: rapid.Bool().Draw(h.T, "allows few up")}
 	case 8, 9:
 		return &peerUp{fmt.Sprint("h", h.node("address"), ":1"), h.level(), h.zone(), h.weight()}
 	case 13:
@@ -187,7 +187,7 @@ func checkState(t rapid.TB, s *State) {
 	for _, p := range m.Peers {
 		last, ok := s.Last[p.ID]
 		if !ok || s.isGone(p.ID) || last.Incarnation > p.Incarnation && last.Result != ErrOldRelease ||
-			p.State == partition.Leaving && !m.HasReplicas(p.ID) || (p.MarkedDown || p.Scratch) && p.State != partition.Leaving {
+			p.State == partition.Leaving && !m.HasReplicas(p.ID) || (p.MarkedDown || p.AllowsFewUp) && p.State != partition.Leaving {
 			t.Fatalf("peer %+v, last command %+v, gone %v", p, last, s.Gone)
 		}
 	}
@@ -267,7 +267,7 @@ func checkCopiesKept(h *history, before *partition.Map, i int, c command) {
 		was, _ := before.Peer(id)
 		now, _ := m.Peer(id)
 		hasDeclined := next.LostAt() != prev.LostAt() && prev.Unclean && id == prev.Primary
-		if !was.Forgotten && !now.Forgotten && !forgets(c, was) && !hasDeclined && !(up > 0 && leavesAsScratch(c, was)) {
+		if !was.Forgotten && !now.Forgotten && !forgets(c, was) && !hasDeclined && !(up > 0 && allowsFewUp(c, was)) {
 			h.Fatalf("%T gave up the replica on %+v: %+v became %+v\npeers %+v", c, was, *prev, *next, m.Peers)
 		}
 	}
@@ -286,9 +286,9 @@ func forgets(c command, p partition.Peer) bool {
 	return false
 }
 
-func leavesAsScratch(c command, p partition.Peer) bool {
+func allowsFewUp(c command, p partition.Peer) bool {
 	leave, ok := c.(*RemovePeer)
-	return p.Scratch || ok && leave.ID == p.ID && leave.Scratch
+	return p.AllowsFewUp || ok && leave.ID == p.ID && leave.AllowsFewUp
 }
 
 // checkRestartedRow checks a partition that lost data: an operator gave it up, and it is empty only if it had no

@@ -69,7 +69,7 @@ func drawCommand(random *rand.Rand, m *partition.Map, zones []string) (partition
 		return by, &AddPeer{ID: id, JoinID: uint64(id), Name: fmt.Sprint("n", id), Address: fmt.Sprint("h", id, ":1"),
 			Level: m.Level, Zone: zones[random.IntN(len(zones))], Weight: random.IntN(3)}
 	case 2:
-		return by, &RemovePeer{ID: by, Scratch: random.IntN(2) == 0}
+		return by, &RemovePeer{ID: by, AllowsFewUp: random.IntN(2) == 0}
 	case 3:
 		return by, &CancelLeave{ID: other}
 	case 4:

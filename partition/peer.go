@@ -61,9 +61,9 @@ type Peer struct {
 	Limited bool `json:"limited,omitempty"`
 	// Forgotten marks a Leaving peer that was removed by force. Such a removal cannot be cancelled.
 	Forgotten bool `json:"forgotten,omitempty"`
-	// Scratch marks a Leaving peer as a scratch node: one in memory on localhost, without --join. Its leave does not wait
-	// for more replicas than there are active peers.
-	Scratch bool `json:"scratch,omitempty"`
+	// AllowsFewUp marks a Leaving peer whose leave does not wait for more replicas than there are active peers: a scratch
+	// node (one in memory on localhost, without --join), or a joiner that backs out.
+	AllowsFewUp bool `json:"scratch,omitempty"`
 	// BringsKeys marks an Importing peer that has keys which the cluster may lack. See Map.AwaitedImporter.
 	BringsKeys bool `json:"brings_keys,omitempty"`
 }
