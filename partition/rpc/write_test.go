@@ -32,3 +32,18 @@ func TestWriteAddRoundTrip(t *testing.T) {
 		}
 	}
 }
+
+func TestRingCheckIsSentAsSweepWithRingVersion(t *testing.T) {
+	for since, want := range map[partition.RingVersion]partition.OpKind{0: partition.OpSweep, 12: partition.OpCheckRing} {
+		encode := func(kind partition.OpKind) []byte {
+			return concatParts(EncodeRequest(&Write{Op: partition.Op{Kind: kind, Attempt: 1, Term: 7, Since: since, Key: []byte("k")}}))
+		}
+		sent := encode(partition.OpSweep)
+		if got := encode(want); string(got) != string(sent) {
+			t.Errorf("with the ring version %d: got the bytes %x, want %x", since, got, sent)
+		}
+		if got, ok := DecodeWrite(sent); !ok || got.Op.Kind != want {
+			t.Errorf("with the ring version %d: decoded %+v, want the kind %d", since, got, want)
+		}
+	}
+}
