@@ -69,8 +69,8 @@ func awaitAllKeys(ctx context.Context, mbr *member.Member) error {
 	if !isIncomplete(mbr) {
 		return nil
 	}
-	if r := mbr.Raft.Map().Recovery; r.IsWaiting() {
-		return lackingErr(r)
+	if err := recoveryOf(mbr.Raft.Map()).reason; err != nil {
+		return err
 	}
 	return awaitImports(ctx, mbr, mbr.Record.Node)
 }
@@ -92,10 +92,7 @@ func awaitImports(ctx context.Context, mbr *member.Member, except partition.Node
 	if err := m.CheckImported(except); err != nil {
 		return err
 	}
-	if m.Recovery.IsWaiting() { // the importer may have been a survivor, which has passed its recovery on to this cluster
-		return lackingErr(m.Recovery)
-	}
-	return nil
+	return recoveryOf(m).reason // the importer may have been a survivor, which has passed its recovery on to this cluster
 }
 
 func lackingErr(r *partition.Recovery) error {

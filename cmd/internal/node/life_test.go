@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"pipelinedht/cmd/internal/member"
@@ -14,19 +15,13 @@ import (
 
 var errNoQuorum = remedy.Advisef("no quorum: %s", remedy.Start.As("start the other nodes"))
 
-// axisIn returns an axis with a reason like the one that the node gives in that state.
+// axisIn returns an axis with a placeholder for its reason, if the state has one.
 func axisIn(s state) axis {
 	switch s {
 	case phaseRunning, searchBootstrapped, searchDone, keysAccepted, keysRefused, planStaying:
 		return axis{s, nil}
-	case phaseRemoved:
-		return axis{s, adviceOf(member.ErrRemoved)}
-	case phaseFenced:
-		return axis{s, adviceOf(member.ErrFenced)}
-	case planLeaving, planStalled:
-		return axis{s, errLeaving}
-	case planStopping:
-		return axis{s, member.ErrClosed}
+	case planLeaving, planStalled, planStopping: // verdict returns these as they are
+		return axis{s, fmt.Errorf("%w: in state %#x", partition.ErrUnavailable, s)}
 	}
 	return axis{s, fmt.Errorf("in state %#x", s)}
 }
@@ -84,26 +79,35 @@ func TestRequestsAreHeldOnlyWhileNodeStartsOrSwitches(t *testing.T) {
 	}
 }
 
-func TestEveryStateThatIsNotReadyHasReasonAndEndsByItselfOrHasRemedy(t *testing.T) {
+func TestNodeThatIsNotReadyGivesReasonOfOneOfItsStates(t *testing.T) {
 	for _, l := range everyLife() {
-		// Follow the events that the node causes itself, until it is ready, exits, or advises a remedy.
-		for now := l; now.verdict().notReady != nil; {
-			err := now.verdict().notReady
-			if !errors.Is(err, partition.ErrUnavailable) || reasonOf(err) == "" {
-				t.Fatalf("%+v: got the reason %q, want an ErrUnavailable with a text", now, err)
-			}
-			if remedy.Of(err) != nil || now.is(phaseFailed|planStopping) {
-				break
-			}
+		err := l.verdict().notReady
+		isGiven := func(reason error) bool { return reason != nil && strings.Contains(err.Error(), reason.Error()) }
+		reasons := []error{l.phase.reason, l.search.reason, l.plan.reason}
+		if l.is(outside) {
+			reasons = append(reasons, ErrLeft)
+		}
+		if err != nil && (!errors.Is(err, partition.ErrUnavailable) || !slices.ContainsFunc(reasons, isGiven)) {
+			t.Fatalf("%+v: got %q, want an ErrUnavailable with one of %q", l, err, reasons)
+		}
+	}
+}
 
-			next := now.after(listeningEnded, now.search.reason).after(bootstrapped, nil).after(leaveEnded, nil)
-			if next.is(phaseStarting|switching) && next.noQuorum == nil {
-				next = next.after(opened, nil)
-			}
-			if next.phase.state == now.phase.state && next.search.state == now.search.state && next.plan.state == now.plan.state {
-				t.Fatalf("%+v leads to %+v, which never ends, and advises nothing: %v", l, now, err)
-			}
-			now = next
+// The simulation's operator checks that the remedies work, also those of discovery and of a lost quorum.
+func TestNodeThatIsRemovedFencedOrOutsideItsClusterAdvisesRemedy(t *testing.T) {
+	serving := newLife().after(opened, nil).after(placed, nil)
+	left, retired := serving, serving
+	left.standing, retired.standing = standingLeft, standingRetired
+
+	for name, l := range map[string]life{
+		"removed":              serving.after(removed, adviceOf(member.ErrRemoved)),
+		"recovered without it": serving.after(removed, adviceOf(member.ErrRecovered)),
+		"fenced":               serving.after(fenced, adviceOf(member.ErrFenced)),
+		"left":                 left,
+		"retired":              retired,
+	} {
+		if err := l.verdict().notReady; remedy.Of(err) == nil {
+			t.Errorf("%s: got the reason %q, want one with a remedy", name, err)
 		}
 	}
 }
@@ -114,6 +118,7 @@ func TestTransitionsStayOnOneAxisAndAreUnambiguous(t *testing.T) {
 		planStaying | planLeaving | planStalled | planStopping,
 	}
 	covered := make(map[event]state)
+	var hasExit state
 	for _, row := range transitions {
 		if !slices.ContainsFunc(axes, func(axis state) bool { return (row.from|row.to)&^axis == 0 }) {
 			t.Errorf("%+v spans several axes", row)
@@ -122,6 +127,10 @@ func TestTransitionsStayOnOneAxisAndAreUnambiguous(t *testing.T) {
 			t.Errorf("%+v overlaps an earlier row, or leaves a final state", row)
 		}
 		covered[row.on] |= row.from
+		hasExit |= row.from &^ row.to
+	}
+	if got, want := (planStopping<<1-1)&^hasExit, phaseFenced|phaseFailed|planStopping; got != want {
+		t.Errorf("no event ends the states %#x, want only the final ones, %#x", got, want)
 	}
 	if len(covered) != int(shutdownBegan) {
 		t.Errorf("the table has %d events, want all %d", len(covered), shutdownBegan)
