@@ -2,10 +2,10 @@
 
 // Package runbook_test follows the procedures in docs/operations on a complete deployment, which includes the backup
 // service and an application that retries its writes. Processes restart automatically, as under systemd. The nodes have
-// the settings from production.md, except for zones, which tests/rehearsal adds. Only commands pasted from the manual
+// the settings from production.md, except for zones, which only recipe_test.go adds. Only commands pasted from the manual
 // use TLS.
 //
-// Each test ends by checking that both the cluster and its last restore point contain exactly the acknowledged writes.
+// Each other test ends by checking that both the cluster and its last restore point contain exactly the acknowledged writes.
 package runbook_test
 
 import (
