@@ -51,6 +51,8 @@ build_wheel() {
 build_tarball() {
 	echo "build the JavaScript package"
 	npm pkg set version="$version"
+	npm run --silent prepare
+	npm pkg delete scripts # The tarball is built already, and npm would ask its users to approve the script.
 	npm pack --loglevel=error >pack.log || { cat pack.log >&2; exit 1; }
 	mv pipelinedht-*.tgz "$out/dht-js-$version.tgz" # npm's name for it is that of the Helm chart
 }
