@@ -147,6 +147,30 @@ func TestMergeSkipsRecordsThatCameFromTargetCluster(t *testing.T) {
 	}
 }
 
+// The cluster refuses listings and requests for missing keys for as long as the merge reads.
+func TestMergeDoesNotReadUnchangedReplicasOfIntactPartitions(t *testing.T) {
+	var entries []partition.Entry
+	for i := range 100 {
+		entries = append(entries, entry(fmt.Sprint("key", i), 90, "v"))
+	}
+	store := oldStore(t, partition.Origin{Cluster: formerCluster, Timestamp: 100}, entries...)
+
+	for fate, wantMerged := range map[Fate]int{Intact: 0, GivenUp: len(entries)} {
+		s := new(sink)
+		mg := newTestMerger(t, store, 2, formerCluster, s)
+		checks := 0 // each record that is read needs one
+		mg.Intent.Version = 1
+		mg.Fate = func(partition.ID, partition.RingVersion) Fate {
+			checks++
+			return fate
+		}
+		if err := mg.Run(t.Context()); err != nil || len(s.got()) != wantMerged || (fate == Intact && checks != mg.Intent.Partitions) {
+			t.Errorf("fate %v: got %v, %d writes and %d checks, want %d writes, and one check for each intact partition",
+				fate, err, len(s.got()), checks, wantMerged)
+		}
+	}
+}
+
 func TestMergeCountsKeyAsLostIfClusterHasNewerValue(t *testing.T) {
 	mg := newTestMerger(t, oldStore(t, partition.Origin{}, entry("a", 1, "v"), entry("b", 2, "v")), 1, anotherCluster, &sink{hasNewer: true})
 	if err := mg.Run(t.Context()); err != nil {
