@@ -124,7 +124,7 @@ func TestRecoverDirectoryKeepsData(t *testing.T) {
 		c.start("a", disk, func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&lines, nil)) })
 		c.expectOnly("a", nil, append(all, "absent")) // the node cannot tell a missing key from a missing replica
 		expectWords(t, describe(c.client("a").Do("GET", "/", nil)), "503 ", "dht raft recover --lose-data")
-		expectWords(t, c.status("a").Summary, "no key can be read or written")
+		expectWords(t, c.status("a").Summary, "no key can be read or written until the recovery is complete")
 		c.send("a", "GET", "/readyz", "")
 		lines.expect(t, "WARN", "refuses all keys", "dht raft recover --lose-data")
 
