@@ -232,3 +232,50 @@ func TestDeletePrefixWaitsForReturningNodeWithKeysThatClusterHasLost(t *testing.
 		})
 	}
 }
+
+// The returning node's merge waits for the partitions that are down, and imports their old keys once they are given up.
+func TestDeletePrefixWaitsForReturningNodeWithKeysThatClusterLosesDuringJoin(t *testing.T) {
+	t.Parallel()
+	for name, depart := range map[string]func(*cluster) (lost string){
+		"it was recovered": func(c *cluster) string {
+			formerID := c.node("d").Membership().Record.Node
+			defer c.cutOff("d", abc...)()
+			c.awaitQuorumLoss("d")
+			harness.Must(c.t, c.node("d").Recover(c.ctx))
+			return formerID.String()
+		},
+		"it left before another node failed": func(c *cluster) string {
+			c.leave("d")
+			c.awaitVoters(abc)
+			c.kill("b")
+			time.Sleep(10 * time.Second)
+			return "b"
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runSim(t, func(c *cluster) {
+				c.replicas = 1
+				c.startCluster("a", "b", "c", "d")
+				user := c.goClient("a")
+				defer user.Close()
+				c.putMany(user, numbered("t/", 4000))
+				lost := depart(c)
+
+				joined := background(c, func() admin.JoinReport { return c.join("d", "a") })
+				time.Sleep(20 * time.Second)
+				if _, isAwaited := c.node("a").Ring().AwaitedImporter(0); !isAwaited {
+					t.Error("the cluster does not wait for the import of d")
+				}
+				c.net.slow(20 * time.Millisecond)
+				_, err := c.forget("a", lost, true)
+				harness.Must(c.t, err)
+				c.deletePrefix(user, "t/")
+
+				if report := <-joined; report.Imported == 0 {
+					t.Errorf("got %+v, want some keys imported", report)
+				}
+				harness.Must(c.t, c.checkCount(user, "t/", 0))
+			})
+		})
+	}
+}
