@@ -240,6 +240,19 @@ func TestCacheLimitsAgeIfOutageBeginsDuringShortFreeze(t *testing.T) {
 	}
 }
 
+func TestWaitCurrentAwaitsNewConnectionAfterFreeze(t *testing.T) {
+	withCachedNode(t, func(t *testing.T, n *cachedNode) {
+		cache := n.open(client.CacheOptions{})
+		n.slept.Store(int64(20 * time.Second))
+		expectCached(t, cache, "old", false)
+
+		mustSucceed(t, cache.WaitCurrent(t.Context()))
+		if got := n.connections.Load(); got != 2 {
+			t.Errorf("got %d connections, want 2", got)
+		}
+	})
+}
+
 func TestHealthyCacheStaysCurrentAfterShortFreeze(t *testing.T) {
 	withCachedNode(t, func(t *testing.T, n *cachedNode) {
 		cache := n.open(client.CacheOptions{MaxStale: time.Nanosecond})
