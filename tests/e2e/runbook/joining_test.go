@@ -11,7 +11,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// The steps of "Grow from one node to three" in clustering.md.
+// The steps of "Grow from one node to three" in moving.md.
 func TestSingleNodeServesWhileItGrowsToThree(t *testing.T) {
 	t.Parallel()
 	first := harness.StartDurable(t, "peer1", "--partitions", "8")
