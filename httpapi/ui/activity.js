@@ -13,7 +13,7 @@ function drawActivity() {
 		[name ? `${name}, ${address}` : address, (rate ? `${perSecond(rate)}, ` : "") + count(connections, "connection")]))
 	const slow = (status?.nodes ?? []).filter(node => node.slow_request).map(node => ({node: node.name, ...node.slow_request}))
 	fill("slow", slow.sort((a, b) => Date.parse(b.at) - Date.parse(a.at)).slice(0, 3).map(({node, at, op, seconds, waited_for, primary}) =>
-		[`${op} took ${inTime(seconds)}, and waited for ${waited_for}`, `${clock(new Date(at))} at ${node}` + (primary ? `, primary ${primary}` : "")]))
+		[`${op} took ${inTime(seconds)}, and waited for ${waited_for}`, `${inDays(new Date(at))} at ${node}` + (primary ? `, primary ${primary}` : "")]))
 	fill("events", events.slice(-10).reverse().map(({at, name, what, by}) =>
 		[`${name} ${what}`, inDays(new Date(at)) + (by ? `, asked by ${by}` : "")]))
 }
@@ -37,5 +37,5 @@ function fill(id, rows) {
 }
 
 // inDays returns a time, with the day if that is not today.
-const inDays = time => time.toDateString() === new Date().toDateString() ? clock(time) :
+const inDays = time => time.toDateString() === new Date().toDateString() ? time.toLocaleTimeString([], {timeStyle: "short"}) :
 	time.toLocaleString([], {day: "numeric", month: "short", hour: "2-digit", minute: "2-digit"})

@@ -515,7 +515,7 @@ func TestConsoleShowsNodesAndRing(t *testing.T) {
 		n.Kill()
 	}
 	p.Await("#verdict", "Failing: no key can be read or written")
-	p.Await("#more-health", "3 of 4 nodes are down")
+	p.Await("#more-health", "3 of 4 nodes are unreachable")
 	p.Await("#more-health", "recover from the surviving nodes")
 	p.Click("nav a:first-child")
 	p.Await("#peers tr:nth-child(3)", "unreachable")
