@@ -83,10 +83,6 @@ const clientKey = key => key.replace(/%(..)/g, (_, hex) => String.fromCharCode(p
 const pageKey = key => key.replace(/([\udc80-\udcff])|[^]/gu, (character, byte) =>
 	byte ? "%" + (byte.charCodeAt(0) - 0xdc00).toString(16).toUpperCase() : encodeURIComponent(character))
 
-// isWhole reports whether a text can be sent. A browser would replace half of a character, as some programs
-// leave it behind when they cut a text.
-const isWhole = text => text.isWellFormed()
-
 // Without X-Requested-With, the browser would ask for the token in its own window, also for the client's requests.
 const plainFetch = fetch
 globalThis.fetch = (url, options) => plainFetch(url, {...options, headers: [...new Headers(options?.headers), ["X-Requested-With", "fetch"]]})

@@ -100,7 +100,7 @@ function clearKeys() {
 	replaceRows([])
 	sizes.close()
 	for (const id of ["total", "listed"]) setText(byID(id), "")
-	byID("more").hidden = byID("delete-all").hidden = true
+	byID("more").hidden = true
 	clearValue()
 	if (!isEdited()) openKey(null)
 	document.body.ariaBusy = null
@@ -302,7 +302,7 @@ function markOpened(key) {
 function filter() {
 	clearTimeout(typing)
 	const text = browse.prefix.value
-	if (!isWhole(text)) return setText(byID("listed"), "The text is not valid Unicode: type it again.")
+	if (!text.isWellFormed()) return setText(byID("listed"), "The text is not valid Unicode: type it again.")
 	inPrefixField = typedKey(text, filledPrefix)
 	const hash = linkTo(inPrefixField, opened)
 	listed = null // the delimiter may be another one

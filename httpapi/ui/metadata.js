@@ -13,7 +13,7 @@
 
 /**
  * declaredSize returns a value's size in bytes, or undefined if the response headers do not give it. A compressing proxy
- * drops Content-Length, or replaces it with the compressed size, and nodes of 0.31.0 send no DHT-Length.
+ * drops Content-Length, or replaces it with the compressed size, and some proxies remove DHT-Length.
  * @param {Headers} headers
  * @returns {number | undefined}
  */

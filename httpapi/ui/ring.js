@@ -222,7 +222,7 @@ byID("shade").onchange = shadeRing
 byID("find").onsubmit = async event => {
 	event.preventDefault()
 	const key = event.target.key.value
-	if (!isWhole(key)) return
+	if (!key.isWellFormed()) return
 	const failure = await reasonOfFailure(locate(encodeURIComponent(key)))
 	if (failure) setText(byID("found"), failure)
 }
