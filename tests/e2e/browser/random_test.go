@@ -230,10 +230,17 @@ func (s *shift) openBesideOtherList() {
 
 func (s *shift) cutOff() {
 	n := s.pickFaulty()
+	proxyToIt := strings.TrimSuffix(startNginx(s.t, n.Address()), "/ui")
 	s.links.Set(faultinject.Rule{Cut: true}, faultinject.RoutesBetween([]string{n.Name}, harness.Names(s.nodes))...)
 	s.checkSteady(n, "may itself be cut off")
 	if advice := s.Eval(`byID("health").textContent`); strings.Contains(advice, "raft recover") {
 		s.t.Errorf("the cluster has a quorum, but the page advises a recovery: %s", advice)
+	}
+
+	// Behind a proxy, the user cannot tell which node responds, so the warning must name it.
+	r := harness.Shell(s.t, `DHT_TOKEN="$1" "$0" status --addr "$2"`, s.tokens.ByName["admin"], proxyToIt)
+	if text := strings.Join(strings.Fields(r.Stdout), " "); !strings.Contains(text, n.Name+" cannot reach") || !strings.Contains(text, "may itself be cut off") {
+		s.t.Errorf("dht status printed %q and %q, want a warning that %s may be cut off", r.Stdout, r.Stderr, n.Name)
 	}
 	s.links.Heal()
 	s.awaitAllUp()
