@@ -39,7 +39,7 @@ func (l *openLoad) startLibraries(c *cluster, first *member, rate int) {
 		harness.Must(l.t, err)
 		harness.Must(l.t, os.WriteFile(filepath.Join(c.dir, name), []byte(resp.Body), 0o644))
 	}
-	libs := libraries{buildGoCaller(l.t, harness.Path(l.t, "."), c.dir), c.dir, filepath.Join(c.dir, "dht.mjs"), false}
+	libs := libraries{buildGoCaller(l.t, harness.Path(l.t, "."), c.dir), c.dir, filepath.Join(c.dir, "dht.mjs")}
 
 	instances := instancesPerNode * len(members)
 	options := scriptOptions{
@@ -79,7 +79,7 @@ type libraries struct {
 func librariesOf(t harness.T, source, dir string) libraries {
 	t.Helper()
 	clients := filepath.Join(source, "httpapi/client")
-	return libraries{buildGoCaller(t, source, dir), filepath.Join(clients, "python"), filepath.Join(clients, "javascript/node.js"), false}
+	return libraries{buildGoCaller(t, source, dir), filepath.Join(clients, "python"), filepath.Join(clients, "javascript/node.js")}
 }
 
 // buildGoCaller builds the current testdata/caller.go against the Go client in the source tree at source, and returns

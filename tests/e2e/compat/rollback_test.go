@@ -75,7 +75,7 @@ func startFollowedQueue(t *testing.T, nodes []*harness.Node) (check func()) {
 		for i := 0; !isStopped.Load(); i++ {
 			value := strconv.Itoa(i)
 			newest, oldest := prefix+value, prefix+strconv.Itoa(i-length)
-			ops := []client.Op{client.OpPut(newest, []byte(value), client.PutOptions{}), client.OpDelete(oldest, client.DeleteOptions{})}
+			ops := []client.Op{client.OpPut(newest, []byte(value), client.PutOptions{}), client.OpDelete(oldest, client.Condition{})}
 			if _, err := c.Atomic(context.Background(), ops); err != nil {
 				t.Errorf("write %d: %v", i, err)
 				return
