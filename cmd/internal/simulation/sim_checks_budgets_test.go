@@ -23,6 +23,7 @@ var usageFields = map[string][]string{
 	"admission.Quota":      {"usage.Used"},
 	"admission.KeyBudget":  {"directUsers"},
 	"admission.Contention": {"keys", "queue"},
+	"httpapi.largeGroups":  {"reads", "writes"},
 	"semaphore.Weighted":   {"cur"},
 	"transport.Transport":  {"requestBytes.v"},
 }
@@ -137,7 +138,7 @@ func TestBudgetCheckReportsLeakAndFindsBudgetsWithoutMetric(t *testing.T) {
 		found := c.findBudgets()
 		paths := strings.Join(slices.Collect(maps.Keys(found)), " ")
 		expectWords(t, paths, "transactionLines.used", "waiting.usage.Used", "contended.used", "woken.used", "encoding.used",
-			"largeGroups.cur", "free.cur", "frameMemory.cur", "requestBytes.v", "Contention.keys")
+			"largeGroups.reads", "free.cur", "frameMemory.cur", "requestBytes.v", "Contention.keys")
 
 		memory := c.node("b").Service().NewReservation()
 		harness.Must(t, memory.Grow(t.Context(), 7))
