@@ -338,7 +338,7 @@ func TestJoinJustAfterFullOutageExpiresNoKey(t *testing.T) {
 		m.formCluster(m.names...)
 		c.putWithTTL("a", "lock", 5*time.Minute)
 		c.setClock("ahead", 10*time.Minute)
-		joiner := c.start("ahead")
+		joiner := c.start("ahead", inMemoryByChoice)
 
 		start := m.powerOff(m.names)
 		start("a")
@@ -388,7 +388,7 @@ func TestTimestampsStayCloseToRealTimeWithWrongClock(t *testing.T) {
 
 		c.justBooted = false
 		c.setClock("b", 12*year)
-		c.start("b")
+		c.start("b", inMemoryByChoice)
 		c.join("b", "a")
 		time.Sleep(time.Second)
 		expectAccurate("a node that joins is ahead", numbered("ahead", 64), "b", "a")

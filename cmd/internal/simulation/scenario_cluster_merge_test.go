@@ -191,7 +191,7 @@ func TestMovingNodeToAnotherClusterDoesNotMergeTheClusters(t *testing.T) {
 		open := func(name string) {
 			c.open(name, withJoin("m:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
 		}
-		c.startAll("old")
+		c.start("old", inMemoryByChoice)
 		time.Sleep(manyPolls)
 		open("m")
 		open("n")

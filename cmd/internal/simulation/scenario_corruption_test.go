@@ -89,7 +89,7 @@ func TestMergeSkipsCorruptRangesAndImportsTheRest(t *testing.T) {
 		t.Run(fmt.Sprint(valueBytes, " bytes"), func(t *testing.T) {
 			runSim(t, func(c *cluster) {
 				readable := c.startDamaged("b", 100, valueBytes, 0.2, 0.6)
-				c.start("a")
+				c.start("a", inMemoryByChoice)
 
 				report := c.join("b", "a")
 
@@ -126,7 +126,7 @@ func TestCorruptionOfOnlyReplicaIsReported(t *testing.T) {
 func TestLeaveStalledByCorruptionReportsTheCause(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		c.startDamaged("a", 64, 4000, 0.5)
-		c.start("b")
+		c.start("b", inMemoryByChoice)
 		go c.tryJoinOf(c.node("b"), "a") // it waits for the damaged replica
 		time.Sleep(10 * time.Second)
 		c.expectPeers("a", "b")
@@ -271,7 +271,7 @@ func TestSalvageOfThreeCorruptReplicasFindsEveryKey(t *testing.T) {
 			_, err := node.RecoverDirectory(filepath.Join(dir, name), c.log)
 			errIs(t, err, nil)
 		}
-		c.start("new")
+		c.start("new", inMemoryByChoice)
 		for _, name := range names {
 			c.start(name, onDisk)
 			c.join(name, "new")

@@ -164,7 +164,7 @@ func TestDataDirThatWasUsedKeepsItsSettings(t *testing.T) {
 			dir := memoryDir(t)
 			runSim(t, func(c *cluster) {
 				c.start("a", func(cfg *Config) { cfg.DataDir = dir })
-				c.start("b")
+				c.start("b", inMemoryByChoice)
 				use(c)
 				c.stop("a")
 

@@ -138,7 +138,8 @@ func TestRestartedNodeWithStoredMembershipSkipsDiscovery(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		onDisk := func(cfg *Config) { cfg.DataDir = dir }
-		c.startCluster("a", "b")
+		c.start("a", inMemoryByChoice)
+		c.start("b", inMemoryByChoice, joining("a"))
 		c.start("c", onDisk, withJoin("a:1"))
 		c.stop("c")
 		c.start("c", onDisk, withJoin("nobody:1"))

@@ -144,7 +144,7 @@ func TestBackupStaysIncrementalWhenPrimaryChanges(t *testing.T) {
 		frequent.expectIncrement("a", "a restart of all", 2+hotCounters)
 
 		expectPrimary("a")
-		c.start("d")
+		c.start("d", inMemoryByChoice)
 		c.join("d", "a")
 		c.configure("a", admin.SettingsChange{Replicas: 2})
 		for _, name := range names {

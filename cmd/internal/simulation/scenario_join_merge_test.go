@@ -353,7 +353,7 @@ func TestJoinKeepsKeysOfSoleReplicaWithCorruptLog(t *testing.T) {
 			t.Error("the node says that it is healthy")
 		}
 
-		c.start("b")
+		c.start("b", inMemoryByChoice)
 		c.join("a", "b")
 		c.expectAll(keys, "v", "b")
 	})

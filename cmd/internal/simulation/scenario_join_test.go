@@ -192,7 +192,7 @@ func TestJoinInterruptedByCrashResumesAfterRestart(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
 		disk := func(cfg *Config) { cfg.DataDir = dir }
-		c.start("a")
+		c.start("a", inMemoryByChoice)
 		b := c.start("b", disk)
 		c.put("b", "k", "v")
 

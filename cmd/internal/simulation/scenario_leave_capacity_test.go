@@ -39,7 +39,7 @@ func (c *cluster) startWithDisks(names ...string) (m *machines, keys []string, s
 func TestClusterChangesAreRejectedWhenNodesLackSpaceForNewReplicas(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		_, keys, setFree := c.startWithDisks("a", "b", "c", "d")
-		c.start("x")
+		c.start("x", inMemoryByChoice)
 		setFree(tightDisk)
 		before := c.node("a").Ring()
 		for _, method := range []string{"GET", "POST"} {

@@ -272,7 +272,7 @@ func TestNodeStaysRetiredUntilMadeStandaloneOrJoined(t *testing.T) {
 
 func TestMemberThatMovesToAnotherClusterServesThere(t *testing.T) {
 	withRetiringNodes(t, func(c *cluster, _ *machines) {
-		c.start("x")
+		c.start("x", inMemoryByChoice)
 		c.join("c", "x")
 		c.connect("c").expectServed(false)
 	})

@@ -189,7 +189,7 @@ func TestOldClusterUpgradesAndGrowsThoughOneNodeNeverReturns(t *testing.T) {
 		m.shutDownAll("c", "b", "a")
 		m.startAs(newRelease, "a", "b")
 
-		c.start("d", running(newRelease))
+		c.start("d", inMemoryByChoice, running(newRelease))
 		c.join("d", "a")
 		_, err := c.forget("a", "c", false)
 		harness.Must(t, err)
@@ -387,7 +387,7 @@ func TestRollingUpgradeCanRollBackThoughRaftLogBeginsAtOldLevel(t *testing.T) {
 		c.awaitOneMap(abc)
 
 		m.rollTo(newRelease, "a", "b")
-		c.start("d", running(newRelease))
+		c.start("d", inMemoryByChoice, running(newRelease))
 		c.join("d", "c")
 		m.expectServing(previousRelease, "a", "b", "c", "d")
 

@@ -62,7 +62,7 @@ func TestCaughtUpNodeStaysReadyWhenPeerDropsOutOfSync(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()
 		c.start("a", c.diskOf(full))
-		c.start("b")
+		c.start("b", inMemoryByChoice)
 		c.join("b", "a")
 		time.Sleep(time.Second)
 		full.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 20, TotalBytes: 100 << 30})

@@ -94,7 +94,7 @@ func TestJoinRollsBackIfRaftDirIsCorrupt(t *testing.T) {
 		}
 		c.start("a", disk)
 		c.expect("k", "v", "a")
-		c.start("c")
+		c.start("c", inMemoryByChoice)
 		c.join("c", "a")
 		c.expect("k", "v", "a", "c")
 	})
@@ -135,7 +135,7 @@ func TestRecoverDirectoryKeepsData(t *testing.T) {
 		all = append(all, "later")
 		c.expectListed(all, "a")
 
-		c.start("b")
+		c.start("b", inMemoryByChoice)
 		c.join("a", "b")
 		c.expectAll(all, "v", "a", "b")
 		c.expectListed(all, "a", "b")
@@ -264,8 +264,8 @@ func TestNodeRecoveredDuringMergeLosesNothing(t *testing.T) {
 	disk := func(cfg *Config) { cfg.DataDir = dir }
 	for _, replicas := range []int{3, 1, 0} { // 0: one, and the node has lost its Raft directory
 		runSim(t, func(c *cluster) {
-			c.start("a", func(cfg *Config) { cfg.Replicas = max(replicas, 1) })
-			c.start("b")
+			c.start("a", inMemoryByChoice, func(cfg *Config) { cfg.Replicas = max(replicas, 1) })
+			c.start("b", inMemoryByChoice)
 			c.start("c", func(cfg *Config) {
 				if replicas == 0 {
 					disk(cfg)

@@ -154,7 +154,7 @@ func TestRejoinWithWipedDirSurvivesKill(t *testing.T) {
 	disk := func(cfg *Config) { cfg.DataDir = dir }
 	runSim(t, func(c *cluster) {
 		c.open("c", disk)
-		c.startMembers([]string{"a", "b", "d"})
+		c.startMembers([]string{"a", "b", "d"}, inMemoryByChoice)
 		c.join("c", "a")
 		c.kill("c")
 		if err := os.RemoveAll(dir); err != nil {

@@ -71,7 +71,7 @@ func TestOldKeysWithReservedPrefixAreReported(t *testing.T) {
 func TestJoinSkipsOldKeysWithReservedPrefix(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		log := c.startWithReservedKeys(map[string]string{"a": "small"})
-		c.start("b")
+		c.start("b", inMemoryByChoice)
 		c.join("a", "b")
 		expectWords(t, c.send("b", "GET", "/db/ordinary", "").Body, "v")
 		log.expect(t, "level=ERROR", "reserved", "is lost", "key=%FF%9CA%E7")

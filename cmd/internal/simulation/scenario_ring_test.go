@@ -29,7 +29,8 @@ func TestAwaitRingWaitsForFirstMap(t *testing.T) {
 	runSim(t, func(c *cluster) {
 		disk := func(cfg *Config) { cfg.DataDir = dir }
 		c.start("a", disk)
-		c.startAll("b", "c")
+		c.start("b", inMemoryByChoice)
+		c.start("c", inMemoryByChoice)
 		c.join("b", "a")
 		c.join("c", "a")
 		c.stop("a")

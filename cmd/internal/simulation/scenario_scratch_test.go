@@ -6,12 +6,9 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-func keepingScratchApart(cfg *Config) { cfg.MixesWithDisks = false }
-
 func TestScratchNodeAndNodeOnDiskRefuseToJoinEachOther(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
-		c.options = append(c.options, keepingScratchApart)
 		startMachines(c, dir, "disk")
 		c.start("scratch")
 		c.put("disk", "k", "durable")
@@ -38,7 +35,6 @@ func TestScratchNodeAndNodeOnDiskRefuseToJoinEachOther(t *testing.T) {
 func TestMemberThatRestartsWithoutItsDataDirectoryDoesNotRejoin(t *testing.T) {
 	dir := memoryDir(t)
 	runSim(t, func(c *cluster) {
-		c.options = append(c.options, keepingScratchApart)
 		startMachines(c, dir, abc...).formCluster(abc...)
 		c.stop("c")
 		c.open("c")

@@ -277,7 +277,8 @@ func TestMembershipChangesProceedDespiteSlowNode(t *testing.T) {
 		c.flap(w.slowNode, 600*time.Millisecond, 2*time.Second)
 		time.Sleep(bypassedWithin)
 
-		c.startAll("d", "e")
+		c.start("d", inMemoryByChoice)
+		c.start("e", inMemoryByChoice)
 		c.joinFirst([]string{w.healthy[0], "d", "e"})
 		time.Sleep(bypassedWithin)
 		for _, name := range w.healthy {

@@ -55,7 +55,6 @@ func startInvariants(w *world, load *workload, m *machines, tl *timeline) *invar
 		acknowledged: make(map[string]int), mayNeedSnapshot: make(map[partition.ID]bool),
 	}
 	v.latest = load.runningMembers()[0].Ring()
-	v.copies.isScratch = load.c.isScratch
 	v.maps = mapHistory{{Map: v.latest}}
 	for _, name := range w.names() {
 		load.spawn(func() {

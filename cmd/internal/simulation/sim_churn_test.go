@@ -121,10 +121,7 @@ func (h *churn) turn() {
 	departed := slices.DeleteFunc(h.departed(), func(name string) bool { return slices.Contains(joining, name) })
 	for _, name := range joining {
 		using = append(using, name)
-		n, targets, keys := h.c.node(name), shuffled(h.r, staying), []string{h.w.key(h.r), h.w.key(h.r)}
-		if slices.Contains(h.f.machines.names, name) { // a scratch node joins the first target that responds
-			targets = slices.Concat(departed, targets)
-		}
+		n, targets, keys := h.c.node(name), slices.Concat(departed, shuffled(h.r, staying)), []string{h.w.key(h.r), h.w.key(h.r)}
 		wg.Go(func() { h.record(n, h.join(n, targets, keys)) })
 	}
 
@@ -154,7 +151,7 @@ func (h *churn) usable() []string {
 	return append(members, h.departed()...)
 }
 
-// departed returns the running nodes that have left the cluster, except for scratch nodes.
+// departed returns the running nodes that have left the cluster, except for those that serve alone.
 func (h *churn) departed() []string {
 	return slices.DeleteFunc(slices.Clone(h.names), func(name string) bool { return !h.w.isOutside(name) || !h.w.isBound(name) })
 }

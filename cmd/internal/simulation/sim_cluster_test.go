@@ -64,7 +64,8 @@ type cluster struct {
 	// drift is how much faster or slower a node's clock may run: 0.05 is 5 %.
 	drift           float64
 	monotonicClocks sync.Map // the *driftingClock of each node's latest start, by name
-	scratch         sync.Map // by node name; see isScratch
+	// servesAlone has a bool for each node's latest start, by name: Config.ServeAfterLeave.
+	servesAlone sync.Map
 	// maxClockOffset is how far the wall clocks of two machines may differ.
 	maxClockOffset time.Duration
 	clockOffsets   map[string]time.Duration // the error of each machine's wall clock; guarded by mu
@@ -171,7 +172,6 @@ func (c *cluster) config(name string) Config {
 		Partitions:     c.partitions,
 		Replicas:       c.replicas,
 		ShortLogs:      c.shortLogs,
-		MixesWithDisks: true, // so that one world has joins that overwrite keys, empty restarts and disk faults
 		IndexStepDelay: c.indexStepDelay,
 		CompareEvery:   c.compareEvery,
 		Logger:         c.log,
@@ -251,14 +251,14 @@ func (c *cluster) tryOpen(name string, options ...func(*Config)) (*Node, error) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nodes[name] = n
-	c.scratch.Store(name, cfg.DataDir == "" && len(cfg.Join) == 0)
+	c.servesAlone.Store(name, cfg.ServeAfterLeave)
 	return n, nil
 }
 
-// isScratch reports whether the node was last started as a scratch node: in memory, and without --join.
-func (c *cluster) isScratch(name string) bool {
-	is, _ := c.scratch.Load(name)
-	return is == true
+// inMemoryByChoice stands for --host NAME --in-memory --insecure --retire-on-leave=false. Such a node may share a cluster
+// with nodes on disk. Like a scratch node, it needs no --join, and can collect conflicting writes after a leave.
+func inMemoryByChoice(cfg *Config) {
+	cfg.Host, cfg.Insecure, cfg.ServeAfterLeave = cfg.Name, true, true
 }
 
 // at returns an option that makes a node listen on address instead of NAME:1.

@@ -17,7 +17,9 @@ import (
 func (w *workload) startEmptyAndCutOff(name string) (violation error) {
 	others := slices.DeleteFunc(w.c.members(w.main), func(other string) bool { return other == name })
 	w.c.kill(name)
-	return w.openEmptyAndCutOff(name, others, func(name string, options ...func(*Config)) { w.c.open(name, options...) })
+	return w.openEmptyAndCutOff(name, others, func(name string, options ...func(*Config)) {
+		w.c.open(name, append(options, func(cfg *Config) { cfg.ServeAfterLeave = false })...) // the default with --join
+	})
 }
 
 // openEmptyAndCutOff starts a member that has lost its data, with itself first in its --join list. The node stays isolated

@@ -170,10 +170,11 @@ func (w *workload) isOutside(name string) bool {
 }
 
 // isBound reports whether a node may serve only the workload's cluster, even after it has left. That holds for every node
-// that has been a member, except for a scratch node.
+// that has been a member, unless it is configured to serve alone.
 func (w *workload) isBound(name string) bool {
 	_, wasAdmitted := w.admitted.Load(name)
-	return wasAdmitted && !w.c.isScratch(name)
+	servesAlone, _ := w.c.servesAlone.Load(name)
+	return wasAdmitted && servesAlone != true
 }
 
 // next sleeps for a random duration up to longest. It returns false if the workload stops first.
