@@ -212,7 +212,7 @@ func putCall(key string, value []byte, options PutOptions) call {
 		header.Set(ttlHeader, ttlText(options.TTL))
 	}
 
-	// Not PUT, which proxies retry; see delete.go.
+	// Not PUT, which proxies retry; see api_delete.go.
 	return call{method: http.MethodPost, path: keyPath + key, header: header, body: value, wait: options.Wait}
 }
 

@@ -136,7 +136,7 @@ func (c *call) lacksSpaceForReceipt(err error) bool {
 // with an idempotency key.
 //
 // A node without a data directory restarts as a new cluster. It would reject the write with 421, which leaves the
-// outcome unknown (see retry.go). A restart also breaks all connections, so the check is needed only if a connection
+// outcome unknown (see call_retry.go). A restart also breaks all connections, so the check is needed only if a connection
 // was opened since the last check.
 func (a *attempt) confirmCluster() error {
 	l := a.call.layout

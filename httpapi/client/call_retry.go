@@ -63,7 +63,7 @@ func (s session) policyFor(call *call) policy {
 	return ownNode
 }
 
-// retrier has the history of one call across its attempts. Only one goroutine at a time runs its loop: see hedge.go.
+// retrier has the history of one call across its attempts. Only one goroutine at a time runs its loop: see call_hedge.go.
 type retrier struct {
 	session session
 	call    *call

@@ -39,7 +39,7 @@ func (s session) seedsAnd(members []*member) (nodes []*node) {
 }
 
 // longRetrier returns the retrier for a forked session. All requests of a long-running operation may be retried, for
-// the reasons in retry.go.
+// the reasons in call_retry.go.
 func (s session) longRetrier() *retrier {
 	return s.newRetrier(&call{idempotent: true, wait: s.extraRetry, policy: longRunning})
 }

@@ -40,9 +40,9 @@ import (
 // A node without a data directory forgets its cluster when it restarts. If that cluster is still running, the node
 // must join it, even if it is its own seed. It learns of the cluster in two ways:
 //
-//   - Its former peers have it in their map, and connect to it several times a second (rejoin.go).
+//   - Its former peers have it in their map, and connect to it several times a second (discovery_rejoin.go).
 //   - If a leave or a forget has removed it from the map, the others still have it in their --join, and invite it
-//     (cluster_merge.go).
+//     (discovery_cluster_merge.go).
 //
 // So a node with --join bootstraps only after bootstrapDelay without any sign of a cluster. Its peers may also be down
 // or cut off, so every --join address must have responded that it knows of no cluster (Founders.blocker).

@@ -67,7 +67,7 @@ func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
 	mbr.ServeHTTP(w, r)
 }
 
-// heldCluster implements httpapi.Cluster. While a node that started empty waits for its former cluster (rejoin.go), the
+// heldCluster implements httpapi.Cluster. While a node that started empty waits for its former cluster (discovery_rejoin.go), the
 // methods block, as key requests do. Otherwise they would describe the node's own empty cluster, which may never serve.
 type heldCluster struct{ *Node }
 

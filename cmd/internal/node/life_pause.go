@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/host"
 )
 
-// pauseClocks returns the clocks that the node uses to detect process pauses. Only faulty_clocks.go replaces it.
+// pauseClocks returns the clocks that the node uses to detect process pauses. Only testing_faulty_clocks.go replaces it.
 var pauseClocks = (*Node).allClocks
 
 func (n *Node) allClocks() []func() time.Duration {
