@@ -222,3 +222,18 @@ func TestUnreachablePeerIsLoggedOnce(t *testing.T) {
 		t.Errorf("the log says it %d times, want once:\n%s", lines, &log)
 	}
 }
+
+// A restarted node dials its peers before it knows their addresses.
+func TestPeerWithoutAddressIsNoWarning(t *testing.T) {
+	var log bytes.Buffer
+	n := startNode(t, newAddressBook(), 1, &handler{}, func(c *transport.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+
+	if _, err := n.Call(t.Context(), 2, partition.Small, []byte("hello")); err == nil {
+		t.Fatal("a call got a reply")
+	}
+
+	n.stop()
+	if strings.Contains(log.String(), "cannot connect") {
+		t.Errorf("the log reports the dial:\n%s", &log)
+	}
+}
