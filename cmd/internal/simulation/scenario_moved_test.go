@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/tests/harness"
 )
 
@@ -159,6 +160,11 @@ func TestCopiesDoNotDialOriginalsAfterRestarts(t *testing.T) {
 			_, err := c.forget("drill-b", "a", false)
 			harness.Must(t, err)
 			time.Sleep(manyPolls)
+
+			// A poll that began before the forget can still have the original's address.
+			if _, err := c.node("drill-c").Membership().JoinRPC.Info(context.Background(), "a:1", joinrpc.Request{}); err == nil {
+				c.t.Error("the copy has reached the original of a forgotten peer")
+			}
 		})
 		drill("drill-", write)
 		drill("drill-2", func() {})
