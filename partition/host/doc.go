@@ -25,6 +25,7 @@
 //	compare      the daily comparison of each partition's replicas
 //	status       what the host reports, including slow nodes
 //	support      general helpers, such as queues and concurrent reads
+//	bench        benchmarks
 //	harness      the tests' fakes. Most tests run a whole cluster in simulated time
 //
 // # Concurrency

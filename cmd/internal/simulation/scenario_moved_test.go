@@ -172,6 +172,27 @@ func TestCopiesDoNotDialOriginalsAfterRestarts(t *testing.T) {
 	})
 }
 
+func TestMovedNodeJoinsAnotherClusterAtAddressOfForgottenPeer(t *testing.T) {
+	t.Parallel()
+	dir := memoryDir(t)
+	runSim(t, func(c *cluster) {
+		m := startMachines(c, dir, abc...)
+		m.formCluster(abc...)
+		m.stop(abc)
+		for _, name := range []string{"b", "c"} {
+			m.open(name, withJoin("b:9", "c:9"), c.at(name+":9"))
+		}
+		time.Sleep(manyPolls)
+		_, err := c.forget("b", "a", false)
+		harness.Must(t, err)
+		c.start("a", inMemoryByChoice)
+
+		c.join("c", "a")
+
+		c.expectPeers("a", "c")
+	})
+}
+
 func TestNodesResumeAtFormerAddressesAfterStartAtWrongOnes(t *testing.T) {
 	t.Parallel()
 	for name, options := range map[string][]func(*Config){
