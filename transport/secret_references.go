@@ -27,7 +27,8 @@ var referencePatterns = []*regexp.Regexp{
 	regexp.MustCompile(`^\$?\{\{.*\}\}$|^<%=.*%>$`),
 
 	// Paths, which a container may not have mounted, and URLs. Base64 has slashes too, but also capitals.
-	regexp.MustCompile(`^(file:|@)?(~|\.\.?|[A-Z]:|/(etc|home|mnt|opt|root|run|srv|tmp|usr|var|Users))[/\\][\w./\\ -]+$`),
+	regexp.MustCompile(`^(file:|@)?(~|\.\.?|[A-Z]:|/(etc|home|mnt|opt|root|run|srv|tmp|usr|var|Users))/[\w.][\w./ -]*$`),
+	regexp.MustCompile(`^(~|\.\.?|[A-Z]:)\\[\w.\\ -]+$`),
 	regexp.MustCompile(`^/[a-z._-]{3,}/[a-z\d._/-]+$`),
 	regexp.MustCompile(`^[\w./-]*(secrets/[\w./-]+|/[\w.-]*secret(\.\w+)?)$`),
 	regexp.MustCompile(`^[a-z]{2,}://[\w./ -]+$`),

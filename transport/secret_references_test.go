@@ -122,6 +122,7 @@ func TestGeneratedSecretsAreNotTakenForGuessableText(t *testing.T) {
 		"a password manager":      func() string { return joined(printable, 16, "") },
 		"a passphrase":            func() string { return joined(words, 5, string(" -._,"[random.IntN(5)])) },
 	} {
+		source.Seed([32]byte{}) // or the map's order would change the secrets
 		for range 2000 {
 			if secret := generate(); isReference(secret) || otherFormat.MatchString(secret) {
 				t.Errorf("%s: %q is refused", name, secret)
@@ -129,7 +130,10 @@ func TestGeneratedSecretsAreNotTakenForGuessableText(t *testing.T) {
 		}
 	}
 
-	for _, secret := range []string{"$k7Qm2vX9pL4zR8wT", ";k7$Qm2!vX9{L4&z}8w", "correct/horse/battery/staple", "it costs $5 (or `more`)"} {
+	for _, secret := range []string{
+		"$k7Qm2vX9pL4zR8wT", ";k7$Qm2!vX9{L4&z}8w", "correct/horse/battery/staple", "it costs $5 (or `more`)",
+		`.\/RuaAS_/PBl-lx`,
+	} {
 		if isReference(secret) {
 			t.Errorf("%q is refused", secret)
 		}
