@@ -2,7 +2,7 @@
 
 /** @type {typeof import("../../../../httpapi/client/javascript/dht.js")} */
 const { Table } = await import(process.argv[process.argv.length - 1])
-const table = new Table()
+const table = new Table([], { merge: false }) // Multiplexing would open a connection of its own.
 
 const neverNotified = new Int32Array(new SharedArrayBuffer(4))
 const otherWork = setInterval(() => Atomics.wait(neverNotified, 0, 0, 5), 1)
