@@ -20,7 +20,7 @@ var bulkSets = []app.Load{
 }
 
 // longListing is a set of documents that takes many pages to list.
-var longListing = app.Load{Prefix: "many/", Keys: 100_000, ValueBytes: 20}
+var longListing = app.Load{Prefix: "many/", Keys: 100_000, ValueBytes: 24} // the smallest documents with such IDs need over 20 bytes
 
 // measureBulk compares calls on many keys from Python and Node, and a put that a watcher receives.
 func measureBulk(b *bench) {
