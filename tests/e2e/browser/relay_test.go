@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -59,13 +60,12 @@ func isWrite(r *http.Request) bool { return r.Method != http.MethodGet && r.Meth
 func startNginx(t *testing.T, upstreams ...string) string {
 	t.Helper()
 	nginx, settings := webserver.Nginx.Documented(t)
-	first := harness.MatchIn(t, "docs/operations/proxies.md", `(server 10\.0\.0\.1:9876 max_fails.*\n)`)
 	var servers strings.Builder
 	for _, address := range upstreams {
-		servers.WriteString(strings.Replace(first, "10.0.0.1:9876", address, 1))
+		servers.WriteString("server " + address + "${options}")
 	}
-	second := strings.Replace(first, "10.0.0.1", "10.0.0.2", 1)
-	settings = strings.NewReplacer(first, servers.String(), second, "").Replace(settings)
+	twoServers := regexp.MustCompile(`server 10\.0\.0\.1:9876(?<options>.*\n) *server 10\.0\.0\.2:9876.*\n`)
+	settings = twoServers.ReplaceAllString(settings, servers.String())
 
 	address := nginx.Start(t, settings, upstreams[0]) + "/store"
 	proxy := harness.NewClient(address)

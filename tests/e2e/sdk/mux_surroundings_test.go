@@ -51,8 +51,6 @@ listen dht
 func TestNodeBehindBalancerSurvivesFrozenNodeAndRollingRestart(t *testing.T) {
 	t.Parallel()
 	nginx, nginxSettings := webserver.Nginx.Documented(t)
-	// nginx has no health checks. The manual advises this directive, or a frozen node would keep its share of the calls.
-	nginxSettings = strings.Replace(nginxSettings, "keepalive ", "random two least_conn;\nkeepalive ", 1)
 
 	for name, c := range map[string]struct {
 		server                   webserver.Server
@@ -66,13 +64,13 @@ func TestNodeBehindBalancerSurvivesFrozenNodeAndRollingRestart(t *testing.T) {
 			d := driverOf(t, c.language, nil)
 			nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 			harness.AwaitSettled(t, nodes)
-			settings := strings.Replace(c.settings, "10.0.0.2:9876", nodes[1].Address(), 1)
+			settings := strings.ReplaceAll(c.settings, "10.0.0.2:9876", nodes[1].Address())
 			dst := target{Nodes: []string{"http://" + c.server.Start(t, settings, nodes[0].Address()) + c.path}}
 			awaitAdds := startCounting(t, d, dst)
 			awaitAdds(20)
 
 			must(t, nodes[0].Freeze())
-			awaitAdds(2) // The first may have been done before.
+			awaitAdds(20)
 			must(t, nodes[0].Thaw())
 			harness.AwaitSettled(t, nodes)
 
