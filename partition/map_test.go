@@ -163,3 +163,23 @@ func TestMapJSONRoundTrip(t *testing.T) {
 		t.Error("peer state \"up\": got no error, want one")
 	}
 }
+
+func TestImporterIsAwaitedIfPartitionWasResetSinceItJoined(t *testing.T) {
+	for name, c := range map[string]struct {
+		peer    partition.Peer
+		resetAt partition.RingVersion
+		want    bool
+	}{
+		"no reset":               {partition.Peer{Importing: true, Incarnation: 2, UpAt: 5}, 0, false},
+		"before the join":        {partition.Peer{Importing: true, Incarnation: 1, UpAt: 5}, 4, false},
+		"during the import":      {partition.Peer{Importing: true, Incarnation: 1, UpAt: 5}, 6, true},
+		"before a restart":       {partition.Peer{Importing: true, Incarnation: 2, UpAt: 7}, 6, true},
+		"after the import ended": {partition.Peer{Incarnation: 1, UpAt: 5}, 6, false},
+	} {
+		c.peer.ID = 10
+		m := partition.Map{Peers: []partition.Peer{c.peer}, Rows: []partition.Row{{ResetAt: c.resetAt}, {}}}
+		if _, got := m.AwaitedImporter(0); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
+}

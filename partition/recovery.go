@@ -36,9 +36,27 @@ func (r *Recovery) Lacks(key []byte) bool {
 // import ends, a key that looks missing may exist. A peer that was removed imports nothing more.
 func (m *Map) AwaitedImporter(except NodeID) (Peer, bool) {
 	for i := range m.Peers {
-		if p := &m.Peers[i]; p.BringsKeys && p.State != Leaving && p.ID != except {
+		if p := &m.Peers[i]; p.State != Leaving && p.ID != except && (p.BringsKeys || m.hasResetDuringImport(p)) {
 			return *p, true
 		}
 	}
 	return Peer{}, false
+}
+
+// hasResetDuringImport reports whether a partition may have restarted empty while p was importing. If p is a returning node,
+// it then imports its old keys of that partition, which it did not announce when it joined.
+func (m *Map) hasResetDuringImport(p *Peer) bool {
+	joinedAt := p.UpAt
+	if p.Incarnation > 1 { // a restart has overwritten UpAt
+		joinedAt = 0
+	}
+	return p.Importing && m.LastResetAt() > joinedAt
+}
+
+// LastResetAt returns the latest ring version at which a partition restarted empty, or 0 if none has.
+func (m *Map) LastResetAt() (version RingVersion) {
+	for i := range m.Rows {
+		version = max(version, m.Rows[i].ResetAt)
+	}
+	return version
 }

@@ -90,13 +90,11 @@ func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
 		FailedJoins:   n.state.Get().FailedJoins,
 		Timestamp:     n.nextTimestamp(mbr),
 		AwaitingClock: n.clock.IsWaiting(),
+		ResetAt:       m.LastResetAt(),
 	}
 
 	if mayBeCopy {
 		info.Heard = mbr.HeardAddresses()
-	}
-	for i := range m.Rows {
-		info.ResetAt = max(info.ResetAt, m.Rows[i].ResetAt)
 	}
 	if m.Recovery != nil {
 		info.RecoveredFrom, info.AwaitsSurvivors = m.Recovery.From, m.Recovery.IsWaiting()

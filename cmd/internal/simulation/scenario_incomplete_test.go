@@ -263,8 +263,9 @@ func TestDeletePrefixWaitsForReturningNodeWithKeysThatClusterLosesDuringJoin(t *
 
 				joined := background(c, func() admin.JoinReport { return c.join("d", "a") })
 				time.Sleep(20 * time.Second)
-				if _, isAwaited := c.node("a").Ring().AwaitedImporter(0); !isAwaited {
-					t.Error("the cluster does not wait for the import of d")
+				// A wait for a node that has left cleanly would make the healthy partitions refuse missing keys too.
+				if _, isAwaited := c.node("a").Ring().AwaitedImporter(0); isAwaited != (lost != "b") {
+					t.Errorf("before any partition is given up, the cluster waits for the import of d: %t", isAwaited)
 				}
 				c.net.slow(20 * time.Millisecond)
 				_, err := c.forget("a", lost, true)
