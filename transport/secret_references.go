@@ -55,7 +55,7 @@ func isReference(line string) bool {
 }
 
 func isLocalFile(path string) bool {
-	if filepath.VolumeName(path) != "" { // Windows would look up a secret that begins with // as a host name
+	if len(filepath.VolumeName(path)) > len("C:") { // Windows would look up a secret that begins with // as a host name
 		return false
 	}
 	_, err := os.Stat(path)
