@@ -17,6 +17,9 @@ var permissionNames = map[kv.Permission]string{kv.ReadKeys: "read:", kv.WriteKey
 // secret. An unknown word needs a prefix with a slash after it, because "token:TEXT" may be a pasted token.
 var misspeltPermission = regexp.MustCompile(`^(?i:read|write|member|metric)|^[A-Za-z_-]{3,12}[:=][\w:.%-]*/[\w/:.%-]*$`)
 
+// longWord matches text that may contain a token, as "writer=TOKEN" does.
+var longWord = regexp.MustCompile(`[A-Za-z0-9]{16}`)
+
 // describe returns a permission for an error message, in the syntax of the tokens file.
 func describe(p kv.Permission, prefix string) string {
 	switch p {
@@ -50,7 +53,7 @@ func parsePermission(text string) (p kv.Permission, prefix string, err error) {
 		return p, prefix, err
 	}
 
-	if !misspeltPermission.MatchString(text) {
+	if !misspeltPermission.MatchString(text) || longWord.MatchString(text) {
 		text = excerpt.UnlessSecret(text)
 	}
 	return kv.Nobody, "", fmt.Errorf("unknown permission %q: write read:PREFIX, write:PREFIX, membership or metrics; "+

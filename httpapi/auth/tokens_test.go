@@ -128,7 +128,7 @@ func TestErrorDoesNotQuoteLabelledTokenAsPermission(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, label := range []string{"token:", "DHT_TOKEN="} {
+	for _, label := range []string{"token:", "DHT_TOKEN=", "writer=", "read_token="} {
 		_, err := auth.OpenAccess(auth.AccessConfig{Tokens: writeTokens(t, line+" "+label+token+"\n")})
 		if err == nil || strings.Contains(err.Error(), token) {
 			t.Errorf("after %q: got %v, want an error without the token", label, err)
