@@ -49,12 +49,17 @@ func (n *Node) writeMerge(ctx context.Context, op partition.Op) (partition.Outco
 
 // fateOf reports whether the current cluster still has the data that partition p held at the given ring version.
 func (n *Node) fateOf(p partition.ID, since partition.RingVersion) merger.Fate {
-	agreed := n.membership().Raft.Map()
+	return fateIn(n.membership().Raft.Map(), p, since)
+}
+
+func fateIn(agreed *partition.Map, p partition.ID, since partition.RingVersion) merger.Fate {
 	switch {
 	case agreed == nil:
 		return merger.Undecided
 	case agreed.Rows[p].ResetAt > since:
 		return merger.GivenUp
+	case agreed.Rows[p].Unclean: // the elected replica may still decline, and the partition then restarts empty
+		return merger.Undecided
 	case slices.ContainsFunc(agreed.Rows[p].InSync, func(id partition.NodeID) bool { return !agreed.IsDown(id) }):
 		return merger.Intact
 	}

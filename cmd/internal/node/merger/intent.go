@@ -34,6 +34,6 @@ type Fate uint8
 
 const (
 	Intact    Fate = iota // an in-sync replica is up: skip the records
-	Undecided             // all in-sync replicas are down: keep the records, and wait
+	Undecided             // all in-sync replicas are down, or an unclean election is open: keep the records, and wait
 	GivenUp               // the partition was declared lost and restarted empty: merge the records
 )
