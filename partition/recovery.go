@@ -44,7 +44,8 @@ func (m *Map) AwaitedImporter(except NodeID) (Peer, bool) {
 }
 
 // hasResetDuringImport reports whether a partition may have restarted empty while p was importing. If p is a returning node,
-// it then imports its old keys of that partition, which it did not announce when it joined.
+// it then imports its old keys of that partition, which it did not announce when it joined. The map does not say which
+// importers are returning nodes, so the result also holds for an empty joiner, and after a restart for any earlier reset.
 func (m *Map) hasResetDuringImport(p *Peer) bool {
 	joinedAt := p.UpAt
 	if p.Incarnation > 1 { // a restart has overwritten UpAt

@@ -22,8 +22,16 @@ func (t *table) DeletePrefix(ctx context.Context, d *partition.PrefixDelete) (de
 	}
 	d.Cluster = mbr.Record.Cluster
 
+	before, resetAt := *d, mbr.Raft.Map().LastResetAt()
 	if err := t.awaitMerges(ctx, mbr); err != nil {
 		return 0, err
 	}
-	return mbr.Host().DeletePrefix(ctx, d)
+	deleted, err = mbr.Host().DeletePrefix(ctx, d)
+
+	// If a partition was given up while the request waited for it, a returning node may now import its old keys. So the next
+	// request repeats this one, after that import.
+	if mbr.Raft.Map().LastResetAt() != resetAt {
+		d.From, d.To, d.Next, d.Done = before.From, before.To, before.Next, before.Done
+	}
+	return deleted, err
 }

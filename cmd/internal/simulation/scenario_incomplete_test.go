@@ -259,6 +259,7 @@ func TestDeletePrefixWaitsForReturningNodeWithKeysThatClusterLosesDuringJoin(t *
 				user := c.goClient("a")
 				defer user.Close()
 				c.putMany(user, numbered("t/", 4000))
+				c.putMany(user, numbered("early/", 400))
 				lost := depart(c)
 
 				joined := background(c, func() admin.JoinReport { return c.join("d", "a") })
@@ -268,14 +269,21 @@ func TestDeletePrefixWaitsForReturningNodeWithKeysThatClusterLosesDuringJoin(t *
 					t.Errorf("before any partition is given up, the cluster waits for the import of d: %t", isAwaited)
 				}
 				c.net.slow(20 * time.Millisecond)
+				early := background(c, func() error { // it is still waiting when the partitions are given up
+					_, err := user.DeletePrefix(c.ctx, "early/", nil)
+					return err
+				})
+				time.Sleep(time.Second)
 				_, err := c.forget("a", lost, true)
 				harness.Must(c.t, err)
 				c.deletePrefix(user, "t/")
+				harness.Must(c.t, <-early)
 
 				if report := <-joined; report.Imported == 0 {
 					t.Errorf("got %+v, want some keys imported", report)
 				}
 				harness.Must(c.t, c.checkCount(user, "t/", 0))
+				harness.Must(c.t, c.checkCount(user, "early/", 0))
 			})
 		})
 	}
