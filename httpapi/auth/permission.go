@@ -18,7 +18,7 @@ var permissionNames = map[kv.Permission]string{kv.ReadKeys: "read:", kv.WriteKey
 var misspeltPermission = regexp.MustCompile(`^(?i:read|write|member|metric)|^[A-Za-z_-]{3,12}[:=][\w:.%-]*/[\w/:.%-]*$`)
 
 // longWord matches text that may contain a token, as "writer=TOKEN" does.
-var longWord = regexp.MustCompile(`[A-Za-z0-9]{16}`)
+var longWord = regexp.MustCompile(`[\w+-]{16}`)
 
 // describe returns a permission for an error message, in the syntax of the tokens file.
 func describe(p kv.Permission, prefix string) string {
