@@ -106,7 +106,7 @@ func TestBatchHoldsNoStoreReaderWhileWaitingForAnotherNode(t *testing.T) {
 		var batch sync.WaitGroup
 		batch.Go(func() { n.Batch(context.Background(), gets) })
 		synctest.Wait()
-		w.kill(1) // fails if a reader has the store open
+		w.shutDown(1) // fails if a reader has the store open
 		batch.Wait()
 	})
 }

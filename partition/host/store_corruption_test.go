@@ -386,7 +386,7 @@ func TestNodeExitsOnlyOnceCorruptionBlocksItsWrites(t *testing.T) {
 			for i := range records {
 				harness.Must(t, w.node(3).cfg.Store.SetMeta(map[string][]byte{tableKey(i): []byte(incompressibleValue(i))}))
 			}
-			w.kill(3)
+			w.shutDown(3)
 			w.start(3, disk, partition.Incarnation(2+round))
 			time.Sleep(time.Second)
 		}
