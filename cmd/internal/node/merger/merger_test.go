@@ -171,6 +171,25 @@ func TestMergeDoesNotReadUnchangedReplicasOfIntactPartitions(t *testing.T) {
 	}
 }
 
+// The partition may restart empty while the request retries. The request would then find its key missing.
+func TestRequestedKeyIsRefusedUntilFateOfItsPartitionIsDecided(t *testing.T) {
+	s := new(sink)
+	store := oldStore(t, partition.Origin{Cluster: formerCluster, Timestamp: 100}, entry("k", 90, "v"))
+	mg := newTestMerger(t, store, 2, formerCluster, s)
+	fate := Undecided
+	mg.Intent.Version = 1
+	mg.Fate = func(partition.ID, partition.RingVersion) Fate { return fate }
+
+	if err := mg.MergeKey(t.Context(), []byte("k")); !errors.Is(err, partition.ErrUnavailable) || !errors.Is(err, partition.ErrNodesMissing) {
+		t.Errorf("while undecided: got %v, want ErrUnavailable and ErrNodesMissing", err)
+	}
+
+	fate = GivenUp
+	if err := mg.MergeKey(t.Context(), []byte("k")); err != nil || !slices.Equal(s.got(), []string{"put k=v at 90"}) {
+		t.Errorf("once given up: got %v and the writes %q, want the key imported", err, s.got())
+	}
+}
+
 func TestMergeCountsKeyAsLostIfClusterHasNewerValue(t *testing.T) {
 	mg := newTestMerger(t, oldStore(t, partition.Origin{}, entry("a", 1, "v"), entry("b", 2, "v")), 1, anotherCluster, &sink{hasNewer: true})
 	if err := mg.Run(t.Context()); err != nil {
