@@ -124,7 +124,7 @@ func TestGeneratedSecretsAreNotTakenForGuessableText(t *testing.T) {
 	} {
 		source.Seed([32]byte{}) // or the map's order would change the secrets
 		for range 2000 {
-			if secret := generate(); isReference(secret) || otherFormat.MatchString(secret) {
+			if secret := generate(); isReference(secret) || isOtherComment(secret) || otherFormat.MatchString(secret) {
 				t.Errorf("%s: %q is refused", name, secret)
 			}
 		}
