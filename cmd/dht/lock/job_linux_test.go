@@ -195,6 +195,30 @@ func TestStoppedJobStartsNoStepButCleansUpAndEnds(t *testing.T) {
 	}
 }
 
+// A shell reaps its child while it runs a trap.
+func TestWrapperIsResumedIfItSuspendsItselfAfterItsChildHasExited(t *testing.T) {
+	tree := &processTree{t: t, dir: t.TempDir()}
+	cmd := exec.Command("sh", "-c", `sleep 60 & child=$!
+		trap 'trap - CONT; kill $child; wait; : >reaped.0; until [ -e late ]; do :; done; kill -STOP $$; : >resumed.0' CONT
+		: >ready.0; until wait; do :; done`)
+	cmd.Dir = tree.dir
+	j, _ := startObserved(t, cmd)
+	harness.Must(t, tree.await("ready", 1))
+	j.scan()
+	j.freeze(t.Context())
+	j.thaw()
+	harness.Must(t, tree.await("reaped", 1))
+
+	if j.scan(); j.resumeSuspended() {
+		t.Fatal("the job counts as settled while its wrapper runs")
+	}
+	harness.Must(t, os.WriteFile(filepath.Join(tree.dir, "late"), nil, 0o600))
+	for j.scan(); !j.resumeSuspended(); j.scan() {
+		time.Sleep(time.Millisecond)
+	}
+	harness.Must(t, tree.await("resumed", 1))
+}
+
 // If a process group loses its parent while a member is suspended, the kernel sends SIGHUP to the whole group. That would
 // end the cleanup of a member that is no longer a descendant of that parent.
 func TestOrphanInOwnProcessGroupFinishesItsCleanup(t *testing.T) {
