@@ -51,7 +51,7 @@ func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, 
 }
 
 // watch is Watch with a function like watchStatus.report. If beginAttempt is not nil, it is called before each attempt, with a
-// function that makes the watch give up that attempt and reconnect.
+// function that makes the watch give up that attempt and reconnect. The events then have AsOf, which counts from that call.
 func (c *Client) watch(
 	ctx context.Context, w Watching, report func(reason error), beginAttempt func(abort context.CancelCauseFunc),
 ) iter.Seq2[record.Event, error] {
@@ -59,6 +59,7 @@ func (c *Client) watch(
 		s := c.session()
 		hooked := s.beginCall(ctx, Call{Operation: "watch", Prefix: w.Prefix})
 		wt := watcher{retrier: s.fork().longRetrier(), Watching: w, report: report, hooked: hooked, strayed: make(map[*node]bool)}
+		wt.isDated = beginAttempt != nil
 		start := time.Now()
 		wt.deadline = start.Add(watchIdleTimeout)
 		err := wt.run(ctx, func(ctx context.Context, node *attempt) error {
@@ -100,6 +101,7 @@ const watchRequest = "GET /db"
 type watcher struct {
 	*retrier
 	Watching // Since is where the next connection resumes
+	isDated  bool
 	report   func(reason error)
 	hooked   *hookedCall // ends at the first event
 	deadline time.Time   // watchIdleTimeout after the last event; zero once a failure has been reported
@@ -231,7 +233,7 @@ func (wt *watcher) stream(ctx context.Context, node *attempt, conn *watchConnect
 	}
 	request := call{
 		method: http.MethodGet, path: "/db", query: query.Encode(), header: http.Header{"Accept": {"application/x-ndjson"}},
-		isWatch: true,
+		isWatch: true, isDated: wt.isDated,
 	}
 
 	resp, err := node.open(ctx, request)

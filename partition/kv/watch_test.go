@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
@@ -34,10 +35,10 @@ func (l *eventLog) Put(_ partition.ID, e kv.Entry) error {
 	return nil
 }
 
-func (l *eventLog) Delete(_ partition.ID, key []byte) { *l = append(*l, "delete "+string(key)) }
-func (l *eventLog) Reset(partition.ID, bool)          { *l = append(*l, "reset") }
-func (l *eventLog) Synced(partition.Checkpoint)       { *l = append(*l, "synced") }
-func (l *eventLog) Flush() error                      { return nil }
+func (l *eventLog) Delete(_ partition.ID, key []byte)          { *l = append(*l, "delete "+string(key)) }
+func (l *eventLog) Reset(partition.ID, bool)                   { *l = append(*l, "reset") }
+func (l *eventLog) Synced(partition.Checkpoint, time.Duration) { *l = append(*l, "synced") }
+func (l *eventLog) Flush() error                               { return nil }
 
 // Without any event for the key, the client would keep a value that was overwritten before the checkpoint.
 func TestWatchSendsDeleteIfLargeValueIsGone(t *testing.T) {

@@ -1,7 +1,9 @@
 package router
 
 import (
+	"math"
 	"slices"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/rpc"
@@ -12,20 +14,23 @@ import (
 type position struct {
 	parts  []partPosition      // in the order of poller.partitions
 	closed partition.Timestamp // minimum of the parts' closed timestamps
+	asOf   time.Duration       // minimum of the parts' asOf
 }
 
 // partPosition is a changefeed's progress in one partition.
 type partPosition struct {
 	cursor rpc.Cursor
 	closed partition.Timestamp // all changes up to this timestamp were fetched; 0 until the log is first read to its end
+	asOf   time.Duration       // all writes that were acknowledged by this time were fetched; since sharedFeed.start
 }
 
 func newPosition(parts []partPosition) *position {
-	closed := ^partition.Timestamp(0)
+	p := &position{parts: parts, closed: ^partition.Timestamp(0), asOf: math.MaxInt64}
 	for i := range parts {
-		closed = min(closed, parts[i].closed)
+		p.closed = min(p.closed, parts[i].closed)
+		p.asOf = min(p.asOf, parts[i].asOf)
 	}
-	return &position{parts: parts, closed: closed}
+	return p
 }
 
 // positionsOf returns the distinct positions of some subscriptions.

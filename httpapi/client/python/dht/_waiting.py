@@ -54,9 +54,9 @@ async def _within(timeout: float, work: Awaitable[_T], undo: Callable[[_T], obje
 class _Stopwatch:
     """The monotonic clock stops while a machine sleeps, and the wall clock can be set back. This has both."""
 
-    def __init__(self) -> None:
-        self._monotonic = time.monotonic()
-        self._wall = time.time()
+    def __init__(self, elapsed: float = 0) -> None:
+        self._monotonic = time.monotonic() - elapsed
+        self._wall = time.time() - elapsed
 
     def elapsed(self) -> float:
         return max(time.monotonic() - self._monotonic, time.time() - self._wall)
