@@ -32,6 +32,9 @@ const stalledAfter = 3
 
 var errStalled = errors.New("the changes of some partitions are not arriving")
 
+// errRenewWatch ends a connection through no fault of its node. The watch resumes at that node at once.
+var errRenewWatch = errors.New("the watch needs a new connection")
+
 // Watch yields the changes in the cluster until ctx is done. The latest state of each key is delivered at least once,
 // and intermediate states may be skipped. See record.EventKind for the events, and docs/guides/watch.md.
 //
@@ -50,8 +53,8 @@ func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, 
 	}
 }
 
-// watch is Watch with a function like watchStatus.report. If beginAttempt is not nil, it is called before each attempt, with a
-// function that makes the watch give up that attempt and reconnect. The events then have AsOf, which counts from that call.
+// watch is Watch with a function like watchStatus.report. If beginAttempt is not nil, it is called before each connection, with a
+// function that makes the watch give up that connection and reconnect. The events then have AsOf, which counts from that call.
 func (c *Client) watch(
 	ctx context.Context, w Watching, report func(reason error), beginAttempt func(abort context.CancelCauseFunc),
 ) iter.Seq2[record.Event, error] {
@@ -63,12 +66,19 @@ func (c *Client) watch(
 		start := time.Now()
 		wt.deadline = start.Add(watchIdleTimeout)
 		err := wt.run(ctx, func(ctx context.Context, node *attempt) error {
-			if beginAttempt != nil {
-				beginAttempt(node.abort)
+			var conn watchConnection
+			var err error
+			for isRenewed := true; isRenewed; {
+				connCtx, abort := context.WithCancelCause(ctx)
+				if beginAttempt != nil {
+					beginAttempt(abort)
+				}
+				conn = watchConnection{}
+				err = wt.stream(connCtx, node, &conn, yield)
+				abort(nil)
+				isRenewed = err != nil && context.Cause(connCtx) == errRenewWatch
 			}
 
-			var conn watchConnection
-			err := wt.stream(ctx, node, &conn, yield)
 			if wt.session.awaitsRenewal(err, start) {
 				err = &Error{Request: watchRequest, Err: errExpired} // unlike err, this is transient
 			}

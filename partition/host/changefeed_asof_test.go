@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -30,11 +31,13 @@ func followCheckpoints(t *testing.T, through *Host, d time.Duration, f func(e *p
 func TestCheckpointIsDatedNoLaterThanFirstWriteThatItLacks(t *testing.T) {
 	for name, c := range map[string]struct {
 		writeEvery, readTime time.Duration
+		valueBytes           int
 		keepsUp              bool
 	}{
-		"rare writes":     {writeEvery: 77 * time.Second, keepsUp: true},
-		"frequent writes": {writeEvery: 300 * time.Millisecond, keepsUp: true},
-		"slow client":     {writeEvery: 300 * time.Millisecond, readTime: 400 * time.Millisecond},
+		"rare writes":       {writeEvery: 77 * time.Second, keepsUp: true},
+		"frequent writes":   {writeEvery: 300 * time.Millisecond, keepsUp: true},
+		"slow client":       {writeEvery: 300 * time.Millisecond, readTime: 400 * time.Millisecond},
+		"partial responses": {writeEvery: 300 * time.Millisecond, readTime: 400 * time.Millisecond, valueBytes: 3000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -47,16 +50,15 @@ func TestCheckpointIsDatedNoLaterThanFirstWriteThatItLacks(t *testing.T) {
 				var acknowledged sync.Map // the time of each key
 				var others sync.WaitGroup
 				defer others.Wait()
+				others.Go(func() { followCheckpoints(t, w.node(1).Host, duration, func(*partition.Event, time.Time) {}) })
+				time.Sleep(38 * time.Second) // the polls are older than the checked changefeed, and timestamps close at other times
+
 				others.Go(func() {
 					for i := range int(duration / c.writeEvery) {
 						time.Sleep(c.writeEvery)
-						w.put(2, fmt.Sprint(i), "v")
+						w.put(2, fmt.Sprint(i), strings.Repeat("v", c.valueBytes))
 						acknowledged.Store(fmt.Sprint(i), time.Now())
 					}
-				})
-				others.Go(func() { // this one closes timestamps at other times
-					time.Sleep(8 * time.Second)
-					followCheckpoints(t, w.node(3).Host, duration, func(*partition.Event, time.Time) {})
 				})
 
 				received := make(map[string]bool)
@@ -79,7 +81,7 @@ func TestCheckpointIsDatedNoLaterThanFirstWriteThatItLacks(t *testing.T) {
 						}
 					}
 				})
-				if time.Since(last) > duration*3/4 {
+				if c.valueBytes == 0 && time.Since(last) > duration*3/4 {
 					t.Errorf("the last checkpoint is %v old", time.Since(last))
 				}
 			})
