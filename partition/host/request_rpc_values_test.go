@@ -428,3 +428,50 @@ func TestBatchLoadsFewValuesAtOnceWhileAnotherKeyIsLocked(t *testing.T) {
 		reply.sent()
 	})
 }
+
+func TestBatchDoesNotRepeatReadsThatLapsedLeaseRefuses(t *testing.T) {
+	withPages(t, func(t *testing.T, r *replyTest) {
+		r.isolate(1, true)
+		pass(time.Minute)
+		var loads atomic.Int32
+		r.primary.replicas.afterRead = func() { loads.Add(1) }
+
+		batch := readPages()
+		r.serve(2, batch).sent()
+		for _, req := range batch.Requests {
+			if req.Err == nil || req.Result.Found {
+				t.Errorf("got %v (found: %t), want an error and no value", req.Err, req.Result.Found)
+			}
+		}
+		if got := loads.Load(); got > pages {
+			t.Errorf("%d reads loaded %d values", pages, got)
+		}
+	})
+}
+
+func TestOnlyFewSingleReadsOfBatchesHoldUnchargedValues(t *testing.T) {
+	withPages(t, func(t *testing.T, r *replyTest) {
+		const reads = 3 * maxSingleReaders
+		r.writeWhileIsolated(t.Context()) // the batch cannot read k at once
+		var loads atomic.Int32
+		paused := make(chan struct{})
+		r.primary.replicas.afterRead = func() {
+			if loads.Add(1) > reads {
+				<-paused
+			}
+		}
+
+		batch := new(rpc.Batch)
+		for range reads {
+			batch.Requests = append(batch.Requests, &partition.Request{Read: true, Op: partition.Op{Key: []byte("k")}})
+		}
+		reply := r.serve(2, batch)
+		if got := loads.Load() - reads; got != maxSingleReaders {
+			t.Errorf("%d single reads hold a value, want %d", got, maxSingleReaders)
+		}
+
+		close(paused)
+		pass(time.Minute)
+		reply.sent()
+	})
+}
