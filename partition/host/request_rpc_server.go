@@ -25,7 +25,11 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 
 	switch req := req.(type) {
 	case *rpc.Read:
-		req.Result, err = h.executor.read(caller, routes, req.Key, req.MaxBytes)
+		if req.IsOfBatch {
+			req.Result, err = h.executor.readSingly(caller, routes, req.Key)
+		} else {
+			req.Result, err = h.executor.read(caller, routes, req.Key, req.MaxBytes)
+		}
 	case *rpc.Write:
 		h.pacer.wrote(opBytes(&req.Op))
 		req.Outcome, err = h.executor.write(caller, routes, &req.Op)

@@ -453,25 +453,70 @@ func TestOnlyFewSingleReadsOfBatchesHoldUnchargedValues(t *testing.T) {
 	withPages(t, func(t *testing.T, r *replyTest) {
 		const reads = 3 * maxSingleReaders
 		r.writeWhileIsolated(t.Context()) // the batch cannot read k at once
-		var loads atomic.Int32
-		paused := make(chan struct{})
-		r.primary.replicas.afterRead = func() {
-			if loads.Add(1) > reads {
-				<-paused
-			}
-		}
+		held, resume := r.pauseLoadsAfter(reads)
 
-		batch := new(rpc.Batch)
-		for range reads {
-			batch.Requests = append(batch.Requests, &partition.Request{Read: true, Op: partition.Op{Key: []byte("k")}})
-		}
-		reply := r.serve(2, batch)
-		if got := loads.Load() - reads; got != maxSingleReaders {
+		reply := r.serve(2, &rpc.Batch{Requests: readsOf("k", reads)})
+		if got := held(); got != maxSingleReaders {
 			t.Errorf("%d single reads hold a value, want %d", got, maxSingleReaders)
 		}
-
-		close(paused)
+		resume()
 		pass(time.Minute)
 		reply.sent()
 	})
+}
+
+// pauseLoadsAfter lets the primary load some values, and then keeps each further one until resume. held counts those.
+func (r *replyTest) pauseLoadsAfter(free int32) (held func() int32, resume func()) {
+	var loads atomic.Int32
+	paused := make(chan struct{})
+	r.primary.replicas.afterRead = func() {
+		if loads.Add(1) > free {
+			<-paused
+		}
+	}
+	return func() int32 { return loads.Load() - free }, func() { close(paused) }
+}
+
+func TestOnlyFewRetriesOfLocalBatchHoldUnchargedValues(t *testing.T) {
+	withPages(t, func(t *testing.T, r *replyTest) {
+		const reads = 3 * maxSingleReaders
+		r.isolate(1, true)
+		pass(time.Minute)
+		held, resume := r.pauseLoadsAfter(reads)
+
+		go r.primary.router.Batch(t.Context(), readsOf("k", reads))
+		pass(time.Second)
+		if got := held(); got != maxSingleReaders {
+			t.Errorf("%d retries hold a value, want %d", got, maxSingleReaders)
+		}
+		resume()
+		pass(time.Minute)
+	})
+}
+
+func TestOnlyFewSlowReadsOfPollHoldValues(t *testing.T) {
+	withPages(t, func(t *testing.T, r *replyTest) {
+		const reads = 3 * maxSingleReaders
+		r.isolate(1, true)
+		pass(time.Minute)
+		held, resume := r.pauseLoadsAfter(0)
+
+		values := &valueReader{executor: r.primary.executor, caller: rpc.NewCaller(t.Context()), routes: r.primary.router.Routes()}
+		for range reads {
+			values.startSlowRead(new(rpc.Part), partition.LogRecord{Key: pageKey(0)})
+		}
+		synctest.Wait()
+		if got := held(); got != maxSingleReaders {
+			t.Errorf("%d slow reads hold a value, want %d", got, maxSingleReaders)
+		}
+		resume()
+		values.finish()
+	})
+}
+
+func readsOf(key string, count int) (reads []*partition.Request) {
+	for range count {
+		reads = append(reads, &partition.Request{Read: true, Op: partition.Op{Key: []byte(key)}})
+	}
+	return reads
 }
