@@ -259,3 +259,38 @@ func TestStoreListsOnlyCompleteSnapshots(t *testing.T) {
 		t.Fatal("the first is still there")
 	}
 }
+
+// bbolt keeps its locks if it panics at the start of a transaction, or during a rollback.
+func TestStoreThatIsTruncatedWhileOpenFailsAndCloses(t *testing.T) {
+	for _, pages := range []int{0, 2} {
+		for name, use := range map[string]func(*Store) error{
+			"read":   func(s *Store) error { return s.GetLog(70, new(raft.Log)) },
+			"append": func(s *Store) error { return s.StoreLog(&raft.Log{Index: 101}) },
+			"set":    func(s *Store) error { return s.SetUint64(keyTerm, 10) },
+			"verify": (*Store).Verify,
+		} {
+			path := populatedStore(t)
+			s, err := OpenStore(path, noFatal(t))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := os.Truncate(path, int64(pages*os.Getpagesize())); err != nil {
+				t.Fatal(err)
+			}
+
+			for range 2 {
+				if err := use(s); !errors.Is(err, ErrCorrupt) {
+					t.Errorf("%s with %d pages: got %v, want ErrCorrupt", name, pages, err)
+				}
+			}
+			if err := s.Close(); err != nil {
+				t.Errorf("%s with %d pages: Close: %v", name, pages, err)
+			}
+			if s, err = OpenStore(path, noFatal(t)); err == nil {
+				s.Close()
+			} else if errors.Is(err, ErrLocked) {
+				t.Errorf("%s with %d pages: the file is still locked", name, pages)
+			}
+		}
+	}
+}
