@@ -294,3 +294,24 @@ func TestStoreThatIsTruncatedWhileOpenFailsAndCloses(t *testing.T) {
 		}
 	}
 }
+
+// In a mapped file, a transient read error looks like a truncation. The scrubber therefore verifies again.
+func TestStoreWorksAgainAfterInspectionMeetsTransientFault(t *testing.T) {
+	path := populatedStore(t)
+	s, err := OpenStore(path, noFatal(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	intact, err := os.ReadFile(path)
+	if err := errors.Join(err, os.Truncate(path, int64(2*os.Getpagesize()))); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Verify(); !errors.Is(err, ErrCorrupt) || s.HasCommand(70, []byte("command 70")) {
+		t.Errorf("got %v, want ErrCorrupt and no command", err)
+	}
+
+	if err := errors.Join(os.WriteFile(path, intact, 0o600), s.Verify(), s.StoreLog(&raft.Log{Index: 101})); err != nil {
+		t.Errorf("once the file is readable again: %v", err)
+	}
+}

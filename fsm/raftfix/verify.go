@@ -22,7 +22,7 @@ func (s *Store) Verify() error {
 	}
 
 	db := databaseOf(file)
-	err := s.use(func() error {
+	err := s.inspect(func() error {
 		if err := db.View(verifyPages); err != nil {
 			return err // it is unsafe to let bbolt traverse corrupt pages
 		}
