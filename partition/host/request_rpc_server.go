@@ -25,11 +25,11 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 
 	switch req := req.(type) {
 	case *rpc.Read:
+		try := h.executor.tryRead
 		if req.IsOfBatch {
-			req.Result, err = h.executor.readSingly(caller, routes, req.Key)
-		} else {
-			req.Result, err = h.executor.read(caller, routes, req.Key, req.MaxBytes)
+			try = h.executor.tryReadInTurn
 		}
+		req.Result, err = h.executor.read(caller, routes, req.Key, req.MaxBytes, try)
 	case *rpc.Write:
 		h.pacer.wrote(opBytes(&req.Op))
 		req.Outcome, err = h.executor.write(caller, routes, &req.Op)
