@@ -61,7 +61,7 @@ func (r *valueReader) startSlowRead(part *rpc.Part, rec partition.LogRecord) {
 
 	r.wg.Go(func() {
 		var res partition.Result
-		res, s.err = r.executor.repeatRead(r.caller, r.routes, s.before.Partition, rec.Key, r.maxValue(), r.executor.tryReadInTurn)
+		res, s.err = r.executor.repeatRead(r.caller, r.routes, s.before.Partition, rec.Key, r.maxValue(), r.executor.tryReadInTurn(r.caller))
 		if s.err == nil {
 			s.change, s.err = r.changeOf(rec, res)
 		}

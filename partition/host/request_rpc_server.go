@@ -27,7 +27,7 @@ func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
 	case *rpc.Read:
 		try := h.executor.tryRead
 		if req.IsOfBatch {
-			try = h.executor.tryReadInTurn
+			try = h.executor.tryReadInTurn(caller)
 		}
 		req.Result, err = h.executor.read(caller, routes, req.Key, req.MaxBytes, try)
 	case *rpc.Write:

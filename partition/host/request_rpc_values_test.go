@@ -494,6 +494,33 @@ func TestOnlyFewRetriesOfLocalBatchHoldUnchargedValues(t *testing.T) {
 	})
 }
 
+func TestSingleReadLeavesItsQueueWhenCallerStopsWaiting(t *testing.T) {
+	withPages(t, func(t *testing.T, r *replyTest) {
+		const queued = 5
+		_, resume := r.pauseLoadsAfter(0)
+		ctx, cancel := context.WithCancel(t.Context())
+		var rejected atomic.Int32
+		for range maxSingleReaders + queued {
+			go func() {
+				read := &rpc.Read{Key: pageKey(0), MaxBytes: rpc.MaxBatchedValue, IsOfBatch: true}
+				if errors.Is(r.primary.Execute(rpc.NewCaller(ctx), read), partition.ErrUnavailable) {
+					rejected.Add(1)
+				}
+				read.Result.Close()
+			}()
+		}
+		synctest.Wait()
+
+		cancel()
+		synctest.Wait()
+		if got := rejected.Load(); got != queued {
+			t.Errorf("%d reads have failed while the disk hangs, want the %d that were queued", got, queued)
+		}
+		resume()
+		synctest.Wait()
+	})
+}
+
 func TestOnlyFewSlowReadsOfPollHoldValues(t *testing.T) {
 	withPages(t, func(t *testing.T, r *replyTest) {
 		const reads = 3 * maxSingleReaders
