@@ -47,6 +47,7 @@ func TestNodeRegainsReplicasWhenLeaveIsCancelled(t *testing.T) {
 	p.shop.addPhotos(24 * partitions)
 	p.awaitPoint()
 	p.roll(p.nodes[:1], func(n *node) { n.env["DHT_BACKGROUND_RATE"] = "100K" })
+	p.awaitSettled() // the restart can move a replica too
 	p.shop.resume()
 
 	countReplicas := func() int { return p.ringAt(leaving).Replicas()[leaving.name] }

@@ -69,9 +69,19 @@ func TestRunbookRecoversDataOfCorruptSingleNodeCluster(t *testing.T) {
 func (p *production) corruptDisk(n *node) {
 	p.t.Helper()
 	p.shop.pause()
-	photos := p.shop.addPhotos(8 * partitions)
+	keys := p.shop.addPhotos(8 * partitions)
 	p.awaitPoint()
 	p.roll([]*node{n}, func(*node) {}) // the restart flushes the WAL into an sstable
+
+	// The restart can move a partition to another node. Its old values stay in the sstable, where corruption is harmless.
+	p.awaitSettled()
+	ring := p.ringAt(n)
+	var photos []string
+	for _, key := range keys {
+		if ring.Names()[ring.Table[harness.PartitionOf(key, partitions)].Primary] == n.name {
+			photos = append(photos, p.shop.acknowledged[key])
+		}
+	}
 	p.roll([]*node{n}, func(*node) { flipBitInOneOf(p.t, n.dataDir, photos) })
 	p.shop.resume()
 }

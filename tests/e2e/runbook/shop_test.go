@@ -88,15 +88,15 @@ func (s *shop) order() error {
 	return nil
 }
 
-// addPhotos writes large random values and returns them. The shop must be paused.
-func (s *shop) addPhotos(count int) (values []string) {
+// addPhotos writes large random values and returns their keys. The shop must be paused.
+func (s *shop) addPhotos(count int) (keys []string) {
 	photo := make([]byte, photoBytes)
 	for i := range count {
 		rand.Read(photo)
-		values = append(values, string(photo))
-		must(s.t, s.put(fmt.Sprint("shop/photos/", i), values[i]))
+		keys = append(keys, fmt.Sprint("shop/photos/", i))
+		must(s.t, s.put(keys[i], string(photo)))
 	}
-	return values
+	return keys
 }
 
 func (s *shop) put(key, value string) error {
