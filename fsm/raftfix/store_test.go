@@ -303,15 +303,18 @@ func TestStoreWorksAgainAfterInspectionMeetsTransientFault(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
+	// Verify reads the pages by the file's name. Only the mapped file is cut short, so that the fault is met by bbolt.
+	mapped := path + ".mapped"
 	intact, err := os.ReadFile(path)
-	if err := errors.Join(err, os.Truncate(path, int64(2*os.Getpagesize()))); err != nil {
+	err = errors.Join(err, os.Rename(path, mapped), os.WriteFile(path, intact, 0o600), os.Truncate(mapped, int64(2*os.Getpagesize())))
+	if err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Verify(); !errors.Is(err, ErrCorrupt) || s.HasCommand(70, []byte("command 70")) {
 		t.Errorf("got %v, want ErrCorrupt and no command", err)
 	}
 
-	if err := errors.Join(os.WriteFile(path, intact, 0o600), s.Verify(), s.StoreLog(&raft.Log{Index: 101})); err != nil {
+	if err := errors.Join(os.WriteFile(mapped, intact, 0o600), s.Verify(), s.StoreLog(&raft.Log{Index: 101})); err != nil {
 		t.Errorf("once the file is readable again: %v", err)
 	}
 }
