@@ -18,6 +18,7 @@ func TestRecordFieldsAreConvertedFromOtherJSONTypes(t *testing.T) {
 		`{"key":"k","value":"v","ttl":"soon"}`:       "failed: line 1: invalid ttl soon…",
 		`{"key":"k","value":"v","ttl":-1}`:           "failed: line 1: invalid ttl -1…",
 		`{"key":"k","value":5,"if_match":"1"}`:       `failed: line 1: unknown field "if_match"…`,
+		`{"op":"add","key":"k","by":-5,"min":null}`:  "failed: line 1: …the bound is null…",
 		`{"key":{},"value":"v"}`:                     "failed: line 1: …a string or a number…",
 		"{\"id\":1}\n{\"id\":2}":                     "failed: line 1: …--key id\nfailed: line 2: …",
 		"{\"event\":\"synced\"}\n{\"key\":\"\xe9\"}": "failed: line 2: …not UTF-8…",

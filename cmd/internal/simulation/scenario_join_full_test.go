@@ -134,3 +134,39 @@ func TestForgottenNodeRejoinsFullClusterThatHasLostNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestFullClusterTellsForgottenNodeHowToBringBackLostKeys(t *testing.T) {
+	t.Parallel()
+	runSim(t, func(c *cluster) {
+		var disks []*sizedDisk
+		for _, name := range []string{"a", "b", "c", "d"} {
+			disks = append(disks, c.startSized(name, testDisk, func(cfg *Config) { cfg.Replicas = 1 }))
+		}
+		c.putAll("a", c.keyOfEach(), "v")
+		lostKey := c.keys("d")[0]
+		heal := c.cutOff("d", abc...)
+		_, err := c.forget("a", "d", true)
+		harness.Must(t, err)
+		c.awaitDone(abc)
+		for _, d := range disks[:3] {
+			d.leaveFree(testReserve / 2)
+		}
+		c.awaitStatus("a, b, c are full")
+		heal()
+		c.awaitNotReady("d", "removed")
+		c.leave("d")
+
+		_, err = c.tryJoin("d", "a")
+		expectWords(t, err, "that cluster is full", "add empty nodes to that cluster", "free space or delete keys there")
+		c.expectPeers(abc...)
+
+		for _, d := range disks {
+			d.foreign.Store(0)
+		}
+		c.eventually(time.Minute, "joined", func() error {
+			_, err := c.tryJoin("d", "a")
+			return err
+		})
+		c.expect(lostKey, "v", "a")
+	})
+}

@@ -44,10 +44,7 @@ func TestConsoleKeepsItsRulesUnderRandomFaults(t *testing.T) {
 		"lose reads": s.loseReads, "lose everything": s.loseEverything, "kill or restart a node": s.killOrRestart,
 		"open a key beside another list": s.openBesideOtherList,
 
-		"cut a node off": s.cutOff, "freeze a node": s.freeze, "retire a node": s.retire,
-	}
-	if soak.Size(0, 1) > 0 { // to the page it is much like a retired node, and it takes two restarts
-		steps["use a wrong secret"] = s.useWrongSecret
+		"cut a node off": s.cutOff, "freeze a node": s.freeze, "retire a node": s.retire, "use a wrong secret": s.useWrongSecret,
 	}
 	names := slices.Sorted(maps.Keys(steps))
 

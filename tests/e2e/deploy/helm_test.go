@@ -398,6 +398,19 @@ func startChartPod(t *testing.T, objects manifest, secrets map[string]map[string
 	return n
 }
 
+// The manifest has the chart's default values, with which the operator creates the Secret.
+func TestNodeRunsWithKubernetesManifest(t *testing.T) {
+	t.Parallel()
+	tokens := harness.NewTokenFile(t)
+	file, err := os.ReadFile(tokens.Path)
+	must(t, err)
+	secret := fmt.Appendf(nil, "%x\n", harness.RandomBytes(harness.Rand(1, 0), 16)) // as openssl rand -hex 16 prints it
+
+	n := startChartPod(t, parseManifest(t, plainManifest(t)), map[string]map[string][]byte{"dht": {"secret": secret, "tokens": file}})
+	n.Token = tokens.ByName["admin"]
+	harness.Load(t, harness.NumberedPairs("key", 1), n)
+}
+
 func TestNodeRunsWithSettingsFromHelmChart(t *testing.T) {
 	t.Parallel()
 	certificate := func(name string) map[string][]byte {

@@ -80,6 +80,11 @@ func TestPackagesStartNodesForTestsWithoutGo(t *testing.T) {
 		p.expectOutput(" 2 passed in ", python, "-m", "pytest", "-W", "error")
 		p.run(python, "-m", "mypy", "--strict", "test_a.py") // Debian's mypy is too old for the Python of pytest
 
+		p.run("mkdir", "shared")
+		p.write("shared/conftest.py", harness.MatchIn(t, "docs/clients/python.md", "(?s)at the top of `conftest.py`.*?```python\n(.*?)```"))
+		p.write("shared/test_table_of_module.py", "import dht\ntable = dht.Table()\ndef test_add(): assert table.add('visits') == 1\n")
+		p.expectOutput(" 1 passed in ", python, "-m", "pytest", "-W", "error", "shared")
+
 		p.expectNodesToEndWithProcess(python, "node_user.py")
 	})
 }
